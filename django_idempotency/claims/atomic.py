@@ -109,7 +109,7 @@ class TransactionalClaim(Claim):
         if response is None:
             self._abandon(None)
             if self._marked:
-                self.transactions.undo_front(*self._marked)
+                self.transactions.undo_request(*self._marked)
             return
         self.transactions.isolate_hooks()
         if not self._confirm(lambda: self._seal_and_commit(response)):

@@ -18,6 +18,7 @@ from ..storage.transactions import (
     cannot_commit,
     check_constraints,
     close_if_left_open,
+    find_blocks,
     is_begun,
     mark_beginning,
     require_commit,
@@ -31,8 +32,8 @@ logger = logging.getLogger("django_idempotency")
 class RequestTransactions:
     """The transactions of one request: those of ATOMIC_REQUESTS, and that of the claim.
 
-    Within an outer ``atomic()`` they are savepoints, as with ATOMIC_REQUESTS. A claim refuses that, because the outer
-    block could roll back a recorded response after it was sent.
+    A request without a claim opens none. Within an outer ``atomic()`` they are savepoints. A claim refuses that,
+    because the outer block could roll back a recorded response after it was sent.
 
     :param atomic_requests: the block that Django has opened around the view, for each alias with ATOMIC_REQUESTS, or
         None if it is not the only one. They are used like our own, and :meth:`give_back` opens them again.
@@ -79,9 +80,11 @@ class RequestTransactions:
         """
         statement = None
         for name, block in self._blocks.items():
-            if block.atomic is self._atomic_requests.get(name) and block.front is None and is_begun(block.connection):
+            begun = is_begun(block.connection)
+            is_used = begun or block.connection.run_on_commit
+            if block.atomic is self._atomic_requests.get(name) and block.front is None and is_used:
                 block.front = SentSavepoint(block.connection)
-                if name == alias and takes_several(block.connection):
+                if name == alias and begun and takes_several(block.connection):
                     statement = block.front.statement
                 else:
                     block.front.send()
@@ -114,27 +117,25 @@ class RequestTransactions:
             # Another database may have gone away. A transaction that stays open would break all later requests.
             self._blocks[alias] = ours
 
-    def leave_to_django(self) -> list[str]:
-        """Let Django end its transactions, as if the view were not protected.
-
-        :returns: the aliases on which it will send a COMMIT.
-        """
-        left = [block for alias, block in self._blocks.items() if block.atomic is self._atomic_requests.get(alias)]
-        for block in left:
-            del self._blocks[block.connection.alias]
-        return [each.connection.alias for each in left if each.outermost and not each.connection.needs_rollback]
+    def find_commit(self) -> str | None:
+        """Return an alias on which Django will commit a request that runs without a claim, or None."""
+        for alias, atomic in self._atomic_requests.items():
+            if connections[alias].atomic_blocks == [atomic] and not connections[alias].needs_rollback:
+                return alias
+        return None
 
     def are_left(self, connection: BaseDatabaseWrapper) -> bool:
-        """Return ``True`` if only Django's own transaction is open, after a rollback that has left it."""
+        """Return ``True`` if only Django's own transaction is open, ``False`` otherwise."""
         alias = connection.alias
         return alias not in self._blocks and connection.atomic_blocks[-1:] == [self._atomic_requests.get(alias)]
 
-    def undo_front(self, *aliases: str) -> None:
-        """Roll back what a rollback has left to Django, on all databases or on these."""
+    def undo_request(self, *aliases: str) -> None:
+        """Roll back what is left to Django, on all databases or on these."""
         for alias in aliases or self._atomic_requests:
-            atomic = self._atomic_requests.get(alias)
-            if atomic is not None and self.are_left(connections[alias]):
-                atomic.__exit__(_RolledBack, _RolledBack(), None)
+            if self.are_left(connections[alias]):
+                connections[alias].atomic_blocks[-1].__exit__(_RolledBack, _RolledBack(), None)
+            elif alias in self._atomic_requests and find_blocks(connections[alias]):
+                transaction.set_rollback(True, using=alias)  # The innermost block may be one of the project.
 
     def give_back(self) -> None:
         """Open the blocks of Django again that have ended, because Django will end them."""
@@ -263,7 +264,7 @@ class Block:
         if self.atomic not in connection.atomic_blocks:
             self.obstacle = _find_obstacle(connection)
             self.atomic.__enter__()
-        self._depth = len(connection.atomic_blocks)
+        self._depth = connection.atomic_blocks.index(self.atomic) + 1
         self.outermost = self._depth == 1
         """Whether the block ends with a COMMIT. Within a TestCase, it ends with a savepoint."""
         self.front: SentSavepoint | None = None

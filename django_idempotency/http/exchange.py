@@ -40,7 +40,7 @@ from ..signals import report
 from ..storage.errors import is_out_of_reach
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
-from .sessions import leave_session, save_before_hang_up, save_with_effect, session_kept
+from .sessions import SessionKeeper
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -82,9 +82,15 @@ def functions_told_apart() -> Iterator[None]:
     try:
         yield
     except IdempotencyError as error:
-        if error.retry_after is not None or isinstance(error, BrokenTransaction):  # as by an operation
+        if _has_failed(error):  # as by an operation
             raise
         raise RuntimeError(f"A function that the view calls has a key of its own, and was refused: {error}") from error
+
+
+def _has_failed(error: BaseException) -> bool:
+    """Return ``True`` if ``error`` says that this attempt has failed, and not that its key or content is wrong."""
+    may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
+    return may_pass or isinstance(error, BrokenTransaction)
 
 
 class Exchange:
@@ -100,10 +106,9 @@ class Exchange:
         self._claim: Claim | None = None
         self._unprotected: tuple[RequestOutcome, str] | None = None
         """The outcome and the endpoint to report if the request runs without a claim."""
-        self._session_key = getattr(getattr(request, "session", None), "session_key", None)
+        self._session = SessionKeeper(request)
 
     def __enter__(self) -> Self:
-        self._transactions.open()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -116,7 +121,7 @@ class Exchange:
     def admit(self, source: KeySource) -> HttpResponse | None:
         """Claim the key of the request. Return the recorded response, or None if the handler must run.
 
-        :raises IdempotencyError: the request is refused. Nothing has run, and no transaction is open.
+        :raises IdempotencyError: the request is refused. The handler must not run.
         """
         try:
             request = self._read(source)
@@ -136,8 +141,6 @@ class Exchange:
             else:
                 counted_as = _accept_without_key(self._request, source)
         except IdempotencyError as error:
-            self._transactions.leave_to_django()
-            self._transactions.roll_back()
             logger.info("A request to %s is refused: %s.", source.endpoint, error.slug)
             if outcome := outcome_of(error):
                 report(outcome, source.endpoint)
@@ -160,6 +163,7 @@ class Exchange:
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
         try:
+            self._transactions.open()
             claimed = claim_key(request, policy, self._transactions)
             if isinstance(claimed, Replay):
                 return replay(claimed.response, policy, self._request)
@@ -169,7 +173,7 @@ class Exchange:
             raise
         finally:
             if self._claim is None:
-                leave_session(self._request)
+                self._session.leave()
         return None
 
     def undo(self) -> None:
@@ -190,9 +194,7 @@ class Exchange:
         :raises IdempotencyError: ``response`` must not be sent. Send this error instead.
         """
         if self._claim is None:
-            committing = self._transactions.leave_to_django()
-            self._transactions.commit()
-            self._report_unprotected(*committing[:1])
+            self._report_unprotected(self._transactions.find_commit())
             return response
         hit_failpoint("after_effect")
         self._claim.before_rendering()
@@ -209,7 +211,7 @@ class Exchange:
 
         def record() -> RecordedResponse:
             if final.status_code < 500:  # as SessionMiddleware decides
-                save_with_effect(self._request)
+                self._session.save_with_effect()
             return (capture_unrendered or capture)(final, claimed.policy)
 
         result = HandlerResult(
@@ -220,10 +222,10 @@ class Exchange:
             lambda: discard(final),
             may_have_saved=final.status_code < 400,
         )
-        with session_kept(self._request, self._session_key):
+        with self._session.kept():
             of_operation = claimed.finish(result)
         if final.status_code < 500:
-            save_before_hang_up(self._request)
+            self._session.save_before_hang_up()
         return final if of_operation is None else replace_result(final, build_response(of_operation, self._request))
 
     def abandon(self, error: BaseException) -> None:
@@ -237,9 +239,12 @@ class Exchange:
             error = better
             raise
         finally:
-            if isinstance(error, IdempotencyError) and error.retry_after is not None:
-                # The client repeats the request, and with it what comes in front of the view, such as a one-time code.
-                self._transactions.undo_front()
+            if _has_failed(error) or is_out_of_reach(error):
+                # We make a response of this error, so Django would commit. But the client repeats the request, and with
+                # it what comes in front of the view, such as a one-time code.
+                self._transactions.undo_request()
+                self._session.leave_if_undone()
+            self._report_unprotected()
 
     def _roll_back(self, error: BaseException) -> None:
         claimed, self._claim = self._claim, None
@@ -247,13 +252,9 @@ class Exchange:
         if claimed is None and left is not None and left.transactions is self._transactions:
             claimed = left  # A time limit has come right before its end.
         if claimed is None:
-            # Of these errors we make a response, and Django would commit.
-            if not isinstance(error, IdempotencyError) and not is_out_of_reach(error):
-                self._transactions.leave_to_django()
             self._transactions.roll_back()
-            self._report_unprotected()
         else:
-            with session_kept(self._request, self._session_key):
+            with self._session.kept():
                 claimed.abandon(error)
 
     def _report_unprotected(self, alias: str | None = None) -> None:

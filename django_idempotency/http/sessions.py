@@ -17,68 +17,101 @@ from django.db import Error as DatabaseFailure, connections, router
 from django.http import HttpRequest
 
 
-@contextmanager
-def session_kept(request: HttpRequest, key_before: str | None) -> Iterator[None]:
-    """Save the session again if the view created it, as ``login()`` does, and a rollback in this block removes its row.
+class SessionKeeper:
+    """Looks after the session that a request has when it reaches a protected view. It may have none."""
 
-    SessionMiddleware saves it after the view. If the row is missing, it refuses the request, because it concludes that
-    the user has logged out meanwhile.
-    """
-    try:
-        yield
-    finally:
-        session = getattr(request, "session", None)
-        if isinstance(session, SessionStore) and session.session_key not in (None, key_before):
-            # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
-            with suppress(DatabaseFailure, CreateError):
-                if not session.model.objects.filter(session_key=session.session_key).exists():
-                    session.save(must_create=True)
+    def __init__(self, request: HttpRequest) -> None:
+        self._request = request
+        self._first = self._session
+        self._first_key = getattr(self._first, "session_key", None)
 
+    @property
+    def _session(self) -> Any:
+        # Authentication may replace it, such as by a session whose key is in a header.
+        return getattr(self._request, "session", None)
 
-def save_with_effect(request: HttpRequest) -> None:
-    """Save what the view has changed in a session in the database, in the transaction of the seal.
+    @contextmanager
+    def kept(self) -> Iterator[None]:
+        """Repeat what ``login()`` or ``logout()`` has done to the rows of sessions, if this block rolls that back.
 
-    SessionMiddleware does it again, but only after the hooks of ``on_commit``. The browser of somebody who has clicked
-    twice gets the recorded response before that, and the next page would show the cart as it was.
-    """
-    session: Any = getattr(request, "session", None)
-    # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
-    is_changed = type(session) is SessionStore and session.modified and session.session_key
-    if is_changed and connections[router.db_for_write(session.model)].in_atomic_block:
-        with suppress(Exception):  # The middleware finds out too, and reports it.
-            session.save()
+        If the row of a new session is missing, SessionMiddleware refuses the request, because it concludes that the
+        user has logged out meanwhile. If the row of the old one is back, its cookie is valid again.
+        """
+        try:
+            yield
+        finally:
+            session = self._session
+            if isinstance(session, SessionStore) and session.session_key != self._first_key:
+                # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
+                with suppress(DatabaseFailure, CreateError):
+                    if session is self._first and self._first_key is not None:
+                        session.delete(self._first_key)
+                    if _has_lost_row(session):
+                        session.save(must_create=True)
 
+    def save_with_effect(self) -> None:
+        """Save what the view has changed in a session in the database, in the transaction of the seal.
 
-def save_before_hang_up(request: HttpRequest) -> None:
-    """Save what the view has changed in the session, such as an empty cart. SessionMiddleware does it again.
-
-    Under ASGI, Django stops the middleware of a request whose client hangs up, as a browser does at the second click.
-    The second request gets the recorded response, so no view would change the session any more.
-    """
-    session = getattr(request, "session", None)
-    if isinstance(request, ASGIRequest) and isinstance(session, SessionBase) and session.modified:
-        with suppress(Exception):  # The middleware finds out too, and reports it.
-            if not session.is_empty():
+        SessionMiddleware does it again, but only after the hooks of ``on_commit``. The browser of somebody who has
+        clicked twice gets the recorded response before that, and the next page would show the cart as it was.
+        """
+        session = self._session
+        # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
+        is_changed = type(session) is SessionStore and session.modified and session.session_key
+        if is_changed and connections[router.db_for_write(session.model)].in_atomic_block:
+            with suppress(Exception):  # The middleware finds out too, and reports it.
                 session.save()
 
+    def save_before_hang_up(self) -> None:
+        """Save what the view has changed in the session, such as an empty cart. SessionMiddleware does it again.
 
-def leave_session(request: HttpRequest) -> None:
-    """Keep SessionMiddleware from saving the session as this request has read it, and from sending its cookie.
+        Under ASGI, Django stops the middleware of a request whose client hangs up, as a browser does at the second
+        click. The second request gets the recorded response, so no view would change the session any more.
+        """
+        session = self._session
+        if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and session.modified:
+            with suppress(Exception):  # The middleware finds out too, and reports it.
+                if not session.is_empty():
+                    session.save()
 
-    A duplicate has read the session before it waited for the first request, whose changes would be undone. Changes that
-    are made from now on are added to the stored session.
-    """
-    session = getattr(request, "session", None)
-    # If a middleware has just begun the session, by a login, its key is not that of the cookie, and it must be saved.
-    if isinstance(session, SessionBase) and session.session_key == request.COOKIES.get(settings.SESSION_COOKIE_NAME):
-        vars(session).pop("_session_cache", None)  # Django has no public way to read it again.
-        session.modified, is_empty = False, session.is_empty
+    def leave(self) -> None:
+        """Do not save the session as this request has read it.
 
-        def is_empty_if_changed() -> bool:
-            # Other middleware asks too, such as a subclass of SessionMiddleware.
-            is_asked_by_django = sys._getframe(1).f_code is SessionMiddleware.process_response.__code__  # noqa: SLF001
-            if is_asked_by_django and settings.SESSION_SAVE_EVERY_REQUEST and not session.modified:
-                raise AttributeError("SessionMiddleware takes this for a request without a session.")
-            return is_empty()
+        A duplicate has read the session before it waited for the first request, whose changes would be undone. Changes
+        that are made from now on are added to the stored session.
+        """
+        session, cookie = self._session, settings.SESSION_COOKIE_NAME
+        # If a login has just begun the session, its key is not that of the cookie, and it must be saved.
+        if isinstance(session, SessionBase) and session.session_key == self._request.COOKIES.get(cookie):
+            vars(session).pop("_session_cache", None)  # Django has no public way to read it again.
+            _prevent_saving(session)
 
-        vars(session)["is_empty"] = is_empty_if_changed
+    def leave_if_undone(self) -> None:
+        """Do not save a session that began in front of the view, and was rolled back with the whole request.
+
+        SessionMiddleware would send 400 instead of our refusal, and the client would not repeat the request.
+        """
+        session = self._session
+        with suppress(DatabaseFailure):  # The middleware finds out too, and reports it.
+            if isinstance(session, SessionStore) and session.modified and _has_lost_row(session):
+                _prevent_saving(session)
+
+
+def _has_lost_row(session: SessionStore) -> bool:
+    # Not by session.exists(), which may find it in a cache.
+    key = session.session_key
+    return key is not None and not session.model.objects.filter(session_key=key).exists()
+
+
+def _prevent_saving(session: SessionBase) -> None:
+    """Keep SessionMiddleware from saving the session and from sending its cookie, unless it is changed again."""
+    session.modified, is_empty = False, session.is_empty
+
+    def is_empty_if_changed() -> bool:
+        # Other middleware asks too, such as a subclass of SessionMiddleware.
+        is_asked_by_django = sys._getframe(1).f_code is SessionMiddleware.process_response.__code__  # noqa: SLF001
+        if is_asked_by_django and settings.SESSION_SAVE_EVERY_REQUEST and not session.modified:
+            raise AttributeError("SessionMiddleware takes this for a request without a session.")
+        return is_empty()
+
+    vars(session)["is_empty"] = is_empty_if_changed

@@ -8,6 +8,7 @@ from functools import partial
 from unittest.mock import Mock
 
 import pytest
+from django.contrib.auth import logout
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.contrib.sessions.models import Session
@@ -188,6 +189,33 @@ class TestInFrontOfTheView:
         site.add(counting)
         assert site.send(key).status_code in (400, 403)
         assert [each.memo for each in Transfer.objects.all()] == ["wrong PIN"]
+
+    def test_its_hooks_run_though_the_key_is_released(self, site, in_atomic_requests):
+        """Also if it has sent no statement, so that the transaction looks unused."""
+        in_atomic_requests()
+        view, audit = function(Handling(answers(403)), {"scope": lambda request: "ann"}), Mock()
+
+        def auditing(request):
+            transaction.on_commit(audit)
+            return view(request)
+
+        site.add(auditing)
+        assert site.send(user=None).status_code == 403
+        assert (audit.call_count, rows()) == (1, 0)
+
+    @pytest.mark.parametrize("error", [ValidationError, InProgress])
+    def test_without_a_key_its_own_block_is_rolled_back_with_the_view(self, site, in_atomic_requests, error):
+        in_atomic_requests()
+        view = viewset(Handling(raises(error)), {"required": False})
+
+        @transaction.atomic
+        def charging_a_fee(request):
+            effect("fee")
+            return view(request)
+
+        site.add(charging_a_fee)
+        assert site.send(None).status_code in (400, 409)
+        assert rows() == 0
 
     @pytest.mark.parametrize("error", [ValidationError, InProgress])
     def test_a_one_time_code_is_valid_again_if_the_request_has_to_be_repeated(self, site, in_atomic_requests, error):
@@ -679,7 +707,7 @@ class TestWhatDoesNotReturn:
                 cursor.execute("SELECT pg_sleep(5)")
 
         site.add(viewset(Handling(handle, answers()), {"mode": mode}))
-        assert site.send().status_code >= 500
+        assert problem(site.send()) == "transaction-conflict"
         assert 'cursor.execute("SELECT pg_sleep(5)")' in caplog.text
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
@@ -828,6 +856,32 @@ class TestSessions:
             response = site.send(key)
             assert (response.status_code, response.headers["Content-Type"]) == (status, "application/json")
             assert site.client("ann").session.exists(response.cookies["sessionid"].value)
+
+    def test_a_logout_survives_a_release(self, site, settings, mode):
+        """As after the third wrong PIN. A thief would keep the cookie, and try on."""
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def lock_out(call):
+            logout(call.django_request)
+            return Reply(403)
+
+        site.add(function(Handling(lock_out), {"mode": mode}))
+        stolen = site.client("ann").session.session_key
+        assert site.send().status_code == 403
+        assert (records(), SessionStore().exists(stolen)) == (0, False)
+
+    def test_one_that_is_undone_with_its_request_does_not_replace_the_refusal(self, site, settings, in_atomic_requests):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+        in_atomic_requests()
+        view = function(Handling(raises(InProgress), answers()), {})
+
+        def logging_in(request):
+            request.session.cycle_key()
+            return view(request)
+
+        site.add(logging_in)
+        assert problem(site.send()) == "in-progress"
+        assert site.send().status_code == 201
 
     def test_one_that_a_plain_view_creates_before_it_raises(self, site, settings):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
@@ -1014,16 +1068,3 @@ def test_the_first_database_commits_first_as_with_atomic_requests(site, other, i
         assert site.send(None, to=to).status_code == 200
         assert committed == ["default", other], to
         committed.clear()
-
-
-@postgres_only
-def test_a_statement_that_takes_too_long_is_in_the_log(site, caplog):
-    """A view that always runs into the limit gets no other report: its clients are asked to repeat the request."""
-
-    def handle(call):
-        with connection.cursor() as cursor:
-            cursor.execute("SET LOCAL statement_timeout = '1ms'; SELECT pg_sleep(9)")
-
-    site.add(viewset(Handling(handle), {}))
-    assert problem(site.send()) == "transaction-conflict"
-    assert "in handle" in caplog.text
