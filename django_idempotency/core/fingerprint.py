@@ -8,7 +8,9 @@ draft-ietf-httpapi-idempotency-key-header, section 2.4, leaves the choice to the
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Protocol, TypeAlias
@@ -31,8 +33,9 @@ class FingerprintRules:
     """Which fields of the body, and which headers, must be the same in a retry. By default the whole body must.
 
     A field is a path of names with dots, such as ``metadata.sent_at``, and includes everything below it. In a list, the
-    path applies to each element: ``items.sent_at``. In a form, it is the name of a field or file. A missing field is
-    not equal to null. If the body has a value where an included path expects an object, the value is compared.
+    path applies to each element: ``items.sent_at``. In a form, it is the name of a field or file, and also finds
+    ``items[0][sent_at]``. A missing field is not equal to null. If the body has a value where an included path expects
+    an object, the value is compared.
 
     The rules apply to JSON, forms and multipart forms. Any other body is compared as a whole.
 
@@ -94,7 +97,18 @@ class FingerprintRules:
 
     def counts(self, name: str) -> bool:
         """Return whether a field or file of a form is compared."""
-        return not self._tree or not self._drops(_below(self._tree, name))
+        return not self._tree or not self._drops(self._below_field(name))
+
+    def _below_field(self, name: str) -> _Tree | None:
+        below = _below(self._tree, name)
+        return _below(self._tree, _as_path(name)) if below is None else below
+
+
+def _as_path(name: str) -> str:
+    """Return the path of a field of a form: ``items.sku`` for ``items[0]sku`` and ``items[0][sku]``."""
+    with suppress(UnicodeError):  # Unless Django has parsed the form, each character of the name is a byte.
+        name = name.encode("latin-1").decode()
+    return ".".join(filter(None, re.split(r"\[\d*\]|[\[\].]", name)))
 
 
 def _names(field_name: str, value: object) -> tuple[str, ...]:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import hashlib
 import io
+import json
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from tempfile import SpooledTemporaryFile
 from typing import Any
@@ -124,8 +125,8 @@ def keep_readable(request: HttpRequest) -> None:
 
 def _is_file(stream: Any) -> bool:
     """Return ``True`` if the stream can be rewound, ``False`` otherwise."""
-    # Before Python 3.11, SpooledTemporaryFile has no seekable().
-    return isinstance(stream, SpooledTemporaryFile) or (hasattr(stream, "seekable") and stream.seekable())
+    # Not by seekable(), which a GzipFile around the stream of the server claims too.
+    return isinstance(stream, SpooledTemporaryFile | io.BytesIO | io.BufferedRandom)
 
 
 @contextmanager
@@ -173,7 +174,8 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
 def _rewind(request: Any) -> None:
     if request._read_started and _is_file(request._stream):  # noqa: SLF001
         request._stream.seek(0)  # noqa: SLF001
-        request._read_started = False  # noqa: SLF001
+        # The REST framework must go on reading request.body, which a middleware may have replaced.
+        request._read_started = hasattr(request, "_body")  # noqa: SLF001
 
 
 def read_body(request: HttpRequest) -> Body:
@@ -205,12 +207,20 @@ def read_body(request: HttpRequest) -> Body:
 
 def _is_cut_off(request: Any) -> bool:
     """Return ``True`` if ``request.body`` has only a part of what the client wanted to send, ``False`` otherwise."""
-    # A middleware may have replaced the stream too, and left the length. Most do so with JSON, and no view can read a
-    # part of that anyway.
     stream: Any = getattr(request, "_stream", None)
     length = request.META.get("CONTENT_LENGTH") or ""
-    is_comparable = isinstance(stream, io.BytesIO) and length.isdecimal() and "json" not in (request.content_type or "")
-    return is_comparable and len(stream.getvalue()) < int(length)
+    if not (isinstance(stream, io.BytesIO) and length.isdecimal() and len(stream.getvalue()) < int(length)):
+        return False
+    # A middleware may have replaced the stream too, and left the length. Most do so with JSON, which shows its end.
+    if _is_json(request.content_type or ""):
+        with suppress(ValueError, RecursionError):
+            json.loads(request.body)
+            return False
+    return True
+
+
+def _is_json(content_type: str) -> bool:
+    return content_type == "application/json" or content_type.endswith("+json")
 
 
 def _read_file(request: HttpRequest, file: Any) -> Body:
@@ -236,7 +246,7 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
 
 def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body | None:
     """Return a JSON document or a URL-encoded form. None if only its bytes can be compared."""
-    if content_type == "application/json" or content_type.endswith("+json"):
+    if _is_json(content_type):
         return JsonBody(raw, media_type) if len(raw) <= _LARGEST_JSON else None
     # Django decodes unescaped bytes differently than the same bytes escaped.
     if content_type != "application/x-www-form-urlencoded" or not raw.isascii():

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import fields, is_dataclass
 from functools import cache, singledispatch
 from typing import Any, TypeAlias, cast
 from urllib.parse import parse_qsl, urlencode
@@ -19,6 +19,7 @@ from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, router
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest
+from django.http.request import HttpHeaders
 from django.urls import LocalePrefixPattern, Resolver404, get_resolver, get_urlconf
 from django.utils.functional import Promise
 from django.utils.translation import override
@@ -131,8 +132,12 @@ _METHOD_OVERRIDES = ("HTTP_X_HTTP_METHOD_OVERRIDE", "HTTP_X_HTTP_METHOD", "HTTP_
 
 def _read_header(request: HttpRequest, name: str) -> str:
     """Return a header. An absent one is the same as an empty one."""
-    # Behind a proxy, all requests may have the same Host. get_host() knows where the proxy puts the client's.
-    return request.get_host() if name == "host" else request.headers.get(name, "")
+    if name == "host":
+        # Behind a proxy, all requests may have the same Host. get_host() knows where the proxy puts the client's.
+        return request.get_host()
+    # request.headers do not change when a middleware changes META, and the view may read either.
+    first, now = request.headers.get(name, ""), HttpHeaders(request.META).get(name, "")
+    return str(first) if first == now else _as_text([first, now])
 
 
 def remove_parameters(query: str, names: Collection[str | None]) -> str:
@@ -213,6 +218,8 @@ def _as_text(value: Any) -> str:
     text, cls = str(value), cast("Any", type(value))
     if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
         return text
+    if is_dataclass(value):  # What looks like an address may be a text of the client.
+        return _as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
     if name := _importable_name(value):
         return name
     raise ImproperlyConfigured(
@@ -245,19 +252,24 @@ def _(translated: Promise) -> str:
 
 @_as_text.register
 def _(mapping: Mapping) -> str:  # type: ignore[type-arg]
-    return json.dumps(sorted([_as_text(name), _as_text(each)] for name, each in mapping.items()))
+    return _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
 
 
 @_as_text.register(list)
 @_as_text.register(tuple)
 def _(values: Iterable[Any]) -> str:
-    return json.dumps([_as_text(each) for each in values])
+    return _join(map(_as_text, values))
 
 
 @_as_text.register(set)
 @_as_text.register(frozenset)
 def _(values: Iterable[Any]) -> str:
-    return json.dumps(sorted(_as_text(each) for each in values))
+    return _join(sorted(map(_as_text, values)))
+
+
+def _join(texts: Iterable[str]) -> str:
+    # With lengths instead of quotes, whose escapes would double at each level. A client may have chosen the depth.
+    return "[" + "".join([f"{len(text)}:{text}" for text in texts]) + "]"
 
 
 _MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+\b")  # in the text of an object without a __str__

@@ -5,14 +5,18 @@ from __future__ import annotations
 import io
 import json
 import time
+from unittest.mock import Mock
+from urllib.parse import urlencode
 
 import pytest
+from django.db import connection
 from django.test import RequestFactory
 from rest_framework.permissions import BasePermission, IsAuthenticated
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.http.bodies import read_body
+from django_idempotency.keys import from_header
 from tests.support.multipart import multipart
 
 from .site import KEY, Handling, assert_replays, problem, records
@@ -38,6 +42,13 @@ class TestWhoReadsIt:
         sent = {"headers": {KEY: "a-key"}, "wsgi.input": Untouched()}
         response = site.client(None).generic("POST", "/things/", b"{}", content_type="application/json", **sent)
         assert response.status_code == 401
+
+    def test_nor_does_such_a_caller_get_a_connection(self, site, monkeypatch):
+        site.add(viewset(Handling(answers()), {}, permission_classes=[IsAuthenticated]))
+        with monkeypatch.context() as patched:
+            patched.setattr(connection, "ensure_connection", connect := Mock())
+            assert site.send(user=None).status_code == 401
+        connect.assert_not_called()
 
     @every_framework
     def test_the_view_as_a_whole_whatever_it_is(self, site, way):
@@ -162,3 +173,27 @@ def test_a_large_document_costs_less_than_to_parse_it():
     parsed = time.process_time()
     fingerprint(Content("POST", "", read_body(request)), FingerprintRules())
     assert time.process_time() - parsed < parsed - started
+
+
+def test_a_key_in_another_place_does_not_bring_back_the_body_that_a_middleware_has_replaced(site):
+    view = viewset(Handling(lambda call: Reply(201, call.request.stream.read().decode())), {"key": from_header(KEY)})
+
+    def cleaning(request):
+        request._body = request.body.replace(b"<script>", b"")
+        return view(request)
+
+    site.add(cleaning)
+    assert site.send(body=b"<script>text", content_type="text/plain").json() == "text"
+
+
+@pytest.mark.parametrize(("included", "name"), [("größe", "größe"), ("items.sku", "items[0][sku]")])
+def test_a_field_that_is_included_counts_however_a_form_spells_it(site, included, name):
+    site.add(viewset(Handling(answers()), {"fingerprint": FingerprintRules(include=[included])}))
+
+    def send(value, note):
+        body = urlencode({name: value, "items[0][note]": note}).encode()
+        return site.send(body=body, content_type="application/x-www-form-urlencoded")
+
+    first = send(1, "first")
+    assert_replays(send(1, "again"), first)
+    assert problem(send(2, "first")) == "key-reused"

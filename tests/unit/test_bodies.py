@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import io
 import tracemalloc
 from itertools import product
@@ -114,10 +115,25 @@ def test_a_part_of_a_body_is_refused_whoever_has_read_it(read):
     """Some servers end the body without an error if the connection breaks."""
     body, content_type = multipart([("a", "1")], [("page", "page.pdf", "application/pdf", b"%PDF-1")])
     sent = {"wsgi.input": io.BytesIO(body[:-50]), "CONTENT_LENGTH": str(len(body))}
-    request = post(content_type=content_type, **sent)
+    request = post(body, content_type, **sent)
     getattr(request, read)
     with pytest.raises(MalformedBody, match="the connection ended"):
         read_body(request)
+
+
+@pytest.mark.parametrize(("part", "subtype"), [(b'{"a": ', "json"), (b'{"a": 1}\n', "x-ndjson")])
+def test_a_part_of_json_is_refused_too(part, subtype):
+    request = post(part, f"application/{subtype}", CONTENT_LENGTH="99", **{"wsgi.input": io.BytesIO(part)})
+    assert request.body == part
+    with pytest.raises(MalformedBody, match="the connection ended"):
+        read_body(request)
+
+
+def test_a_stream_that_middleware_unpacks():
+    request = post(gzip.compress(b'{"a": 1}'))
+    request._stream = gzip.GzipFile(fileobj=request._stream)
+    assert read_body(request) == read_body(post(b'{"a": 1}'))
+    assert request.read() == b'{"a": 1}'
 
 
 def test_a_body_that_middleware_put_in_the_place_of_another_one():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import make_dataclass
 from functools import partial
 from uuid import UUID
 
@@ -104,8 +106,8 @@ class Shop:
         (Shop.opened, f"{__name__}.Shop.opened"),
         (Shop, f"<class '{__name__}.Shop'>"),
         (Shop(), "shop of Ann"),
-        ({"b": [post], "a": None}, f'[["a", "None"], ["b", "[\\"{__name__}.post\\"]"]]'),
-        (frozenset({"b", "a", "c"}), '["a", "b", "c"]'),
+        ({"b": [post], "a": None}, f"[11:[1:a4:None]42:[1:b34:[29:{__name__}.post]]]"),
+        (frozenset({"b", "a", "c"}), "[1:a1:b1:c]"),
         ("<a at 0x7f0000000000>", "<a at 0x7f0000000000>"),
     ],
 )
@@ -136,3 +138,25 @@ def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(va
 )
 def test_parameters_that_choose_a_representation_are_left_out(query, names, left):
     assert remove_parameters(query, names) == left
+
+
+def test_the_text_of_an_argument_does_not_double_with_each_level():
+    """A decorator may pass the parsed body, whose depth the client has chosen."""
+    assert len(arguments_as_text({"body": json.loads("[" * 20 + "1" + "]" * 20)})["body"]) < 200
+
+
+def test_a_text_of_the_client_in_a_dataclass_is_no_memory_address():
+    ticket = make_dataclass("Ticket", ["text"])
+    one, other = (arguments_as_text({"ticket": ticket(f"crash at 0x{number}")}) for number in range(2))
+    assert one != other
+
+
+def test_a_header_counts_that_a_middleware_has_set():
+    policy = current().resolve(IdempotencyPolicy(fingerprint=FingerprintRules(headers=["X-Tenant"])))
+
+    def read(tenant):
+        request = post()
+        request.META["HTTP_X_TENANT"] = request.headers.get("X-Tenant", tenant)
+        return read_content(request, None, (), {}, policy)
+
+    assert read("acme") == read("acme") != read("globex")
