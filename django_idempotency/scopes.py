@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import re
 import sys
+from collections.abc import Mapping
 from functools import cache
 from hashlib import sha256
 from typing import Any
@@ -74,7 +75,7 @@ def by_credential(request: Any) -> str | None:
     """
     credential = getattr(request, "auth", None)
     if isinstance(credential, Model):
-        if credential.pk in (None, "") or _is_new_each_time(credential):
+        if str(credential.pk).strip() in _NOBODY or _is_new_each_time(credential) or _is_access_token(credential):
             return None
         kind, secret = credential._meta.label_lower, str(credential.pk)  # noqa: SLF001 - documented
     elif _is_renewed(credential):
@@ -103,7 +104,9 @@ def _is_renewed(credential: Any) -> bool:
     """Return ``True`` for a session, a JSON Web Token and none at all, which only say who the user is now."""
     if isinstance(credential, str | bytes) and _WEB_TOKEN.fullmatch(force_str(credential, "latin-1")):
         return True
-    return not credential or credential is True or hasattr(credential, "get")  # as sessions and claims have
+    if isinstance(credential, Mapping) and credential:  # It may describe an API key instead.
+        return any(claim in credential for claim in ("sub", "exp", "iat", "jti"))
+    return not credential or credential is True or hasattr(credential, "get")  # as sessions and tokens have
 
 
 _WEB_TOKEN = re.compile(r"ey[\w-]+(\.[\w-]*){2,4}")  # RFC 7515 and 7516: "ey" is the beginning of a JSON object
@@ -121,6 +124,11 @@ def _warn_if_shared(credential: Any) -> None:
             "of their own.",
             credential.__name__,
         )
+
+
+def _is_access_token(row: Model) -> bool:
+    """Return ``True`` for a token of django-oauth-toolkit, which its client renews between attempts all the time."""
+    return any(base.__name__ == "AbstractAccessToken" for base in row.__class__.__mro__)
 
 
 def _is_new_each_time(row: Any) -> bool:

@@ -101,9 +101,11 @@ def _advise(error: errors.IdempotencyError) -> tuple[str, str] | None:
         return _("Please reload this page in a moment"), _("What you have sent will not be processed twice.")
     if isinstance(error, errors.KeyReused):
         return _("This form was sent before, with other content"), _("To send another one, open its page anew.")
-    # The session of a guest may have expired, on which the scope of the form depends.
-    is_outdated = isinstance(error, errors.MissingKey) and error.place == from_form.place
-    if is_outdated or isinstance(error, errors.AnonymousScope):
+    if isinstance(error, errors.AnonymousScope):
+        # The scope of a guest depends on their session. It may have expired, or have ended with their first click.
+        text = _("If you have sent this form before, check first whether it was processed. Otherwise, open it anew.")
+        return _("Your session has ended"), text
+    if isinstance(error, errors.MissingKey) and error.place == from_form.place:
         text = _("Its page has changed since you opened it. Nothing has been processed.")
         return _("Please open this form anew"), text
     return None

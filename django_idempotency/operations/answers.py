@@ -12,6 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ..core.errors import LoggableError, NeedsReview
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
+from ..storage.errors import without_arguments
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""
@@ -46,7 +47,11 @@ def as_response(status: int, data: Any, headers: Sequence[tuple[str, str]] = ())
 
 def pack_response(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
     """Return the response with its body as ``policy`` stores it."""
-    return replace(response, body=policy.stored_body(response.body or b""))
+    try:
+        return replace(response, body=policy.stored_body(response.body or b""))
+    except Exception as error:  # of the codec
+        without_arguments(error)
+        raise
 
 
 class Declined(Exception):

@@ -71,7 +71,7 @@ def describe_caller(key: IdempotencyKey) -> str:
     try:
         return f"{apps.get_model(kind)._meta.verbose_name} {number}"  # noqa: SLF001 - documented
     except (LookupError, ValueError):
-        return f"{kind}:{Truncator(number).chars(9)}" if colon else Truncator(caller).chars(9)
+        return f"{Truncator(kind).chars(13)}:{Truncator(number).chars(9)}" if colon else Truncator(caller).chars(9)
 
 
 def describe_request(key: IdempotencyKey) -> str:

@@ -89,6 +89,21 @@ def test_nor_does_the_log_of_a_stream_whose_query_was_cancelled(site, caplog):
     assert SECRET.format(7) not in ExceptionReporter(None, *logged).get_traceback_html()
 
 
+def test_nor_does_the_report_of_an_operation_whose_codec_fails():
+    def pack(body):
+        raise LookupError("no key")
+
+    @once(key="{order}")
+    @operation("secrets.packed", body_codec=BodyCodec(pack=pack, unpack=bytes))
+    def tell(op, order):
+        return op.finish(lambda: SECRET.format(order))
+
+    with pytest.raises(LookupError) as raised:
+        tell(order=7)
+    shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert SECRET.format(7) not in shown
+
+
 def test_under_a_codec_the_commit_is_sent_without_the_body(site):
     """The server logs a statement that fails, whole: a COMMIT by itself has nothing to tell."""
     site.add(function(Handling(answers()), {"body_codec": PLAIN}))

@@ -83,7 +83,7 @@ def test_html_where_html_was_asked_for_with_nothing_unescaped():
         (errors.InProgress(), b"reload this page"),
         (errors.KeyReused(), b"open its page anew"),
         (errors.MissingKey(from_form.place), b"open this form anew"),
-        (errors.AnonymousScope(), b"open this form anew"),
+        (errors.AnonymousScope(), b"check first whether it was processed"),
     ],
 )
 def test_somebody_who_has_sent_a_form_is_told_what_to_do(error, advice):

@@ -13,6 +13,8 @@ from django.db.models.functions import Now
 from django.test.utils import isolate_apps
 
 from django_idempotency import scopes
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.recovery.display import describe_caller
 from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
 from tests.support.tables import each
 
@@ -133,6 +135,19 @@ def test_api_keys_of_whatever_type_are_callers_of_their_own(one, other):
 def test_a_credential_of_an_unknown_kind_is_refused():
     """Two of them may be two callers, or one whose token was renewed."""
     assert by_credential(request(User(pk=7), ("partner", "secret"))) is None
+    assert by_credential(request(User(pk=7), {"api_key": "live"})) is None
+    assert by_credential(request(None, User(pk=0))) is None, "made of a token without an id"
+
+
+@isolate_apps()
+def test_a_token_of_oauth_is_no_api_key():
+    """A retry with a renewed one would run again."""
+
+    class AbstractAccessToken(models.Model):  # noqa: DJ008
+        class Meta:
+            app_label = "tests"
+
+    assert by_credential(request(User(pk=7), AbstractAccessToken(pk=5))) is None
 
 
 def test_a_session_or_a_web_token_counts_for_its_user():
@@ -149,3 +164,8 @@ def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
         assert caller_of(request(User(pk=7), key)) == "auth.user:7"
     (record,) = caplog.records
     assert "by_credential" in record.message
+
+
+def test_staff_see_only_the_beginning_of_both_parts_of_a_scope():
+    key = IdempotencyKey(scope="a-long-token-of-ann:a-long-token-of-bob shop.views.pay:POST")
+    assert describe_caller(key) == "a-long-token…:a-long-t…"
