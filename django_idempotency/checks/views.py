@@ -70,6 +70,15 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
         yield from _together(protection, alias)
     if policy.scope in GENERIC and not protection.own_scope:
         yield from _anonymous(protection)
+    elif protection.skips_decorator:
+        yield found(
+            "W045",
+            "It lets everybody in, and a replay skips the decorators of its handler, also those above @idempotent. If "
+            "one of them checks access, such as a signature, a stranger who knows a key gets its response.",
+            "Check access in permission_classes, or in the auth of Django Ninja. If none of these decorators checks "
+            "access, silence this check.",
+            protection.view,
+        )
     if released := policy.outcomes.released_successes:
         yield found(
             "W029",

@@ -165,9 +165,8 @@ class TransactionalClaim(Claim):
         self._notice_trouble()
         is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        if self._trouble.lost_session and (decision is Decision.SEAL or result.status < 400):
-            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
-            raise TransactionConflict
+        if decision is Decision.SEAL or result.status < 400:
+            self._require_session()
         self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved
@@ -179,6 +178,8 @@ class TransactionalClaim(Claim):
         if is_broken:
             self.undo_writes()
         response = result.record()
+        self._notice_trouble()
+        self._require_session()
         self._require_unbroken(result)  # A stream or a codec may have used another database.
         if self.transactions.has_inner_block(self.store.alias, self.savepoint):
             logger.error(
@@ -190,6 +191,12 @@ class TransactionalClaim(Claim):
         hit_failpoint("before_seal")
         self.stop_renewal()
         return response
+
+    def _require_session(self) -> None:
+        """:raises TransactionConflict: the session of the database has ended."""
+        if self._trouble.lost_session:
+            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
+            raise TransactionConflict
 
     def _require_unbroken(self, result: HandlerResult) -> None:
         """:raises BrokenTransaction: the view returned a success, and one of its transactions can only roll back."""

@@ -32,7 +32,7 @@ from ..storage.ages import claims_in_flight, needs_review
 from ..storage.connecting import drop_if_broken
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach
 from ..storage.schema import is_missing
-from ..storage.transactions import is_begun
+from ..storage.transactions import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, current_claim
 from .leased import LeasedClaim
@@ -129,7 +129,7 @@ def _ensure_partition(attempt: Claim) -> None:
     store, retention = attempt.store, attempt.policy.retention
     if not store.partitioned:
         return
-    has_begun = any(map(is_begun, attempt.transactions.connections))
+    was_used = any(map(is_used, attempt.transactions.connections))
     if connections[store.alias].in_atomic_block:
         # A function may join this transaction. It must remain usable after an error, such as that of a missing table.
         attempt.transactions.open_block(store.alias)
@@ -144,7 +144,7 @@ def _ensure_partition(attempt: Claim) -> None:
         if record is None or record.state is not State.SEALED:
             raise  # Without the partition, only a replay is possible.
     else:
-        if has_begun:
+        if was_used:
             raise StoreUnavailable("the partition for its record was missing, and has been created")
     attempt.transactions.reopen()
 
@@ -161,6 +161,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
         _check_same_request(record, attempt.row)
         if record.response is not None:
             logger.info("%s is replayed.", attempt.row.id)
+            attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
             return Replay(record.response)
         _require_expired_lease(record)

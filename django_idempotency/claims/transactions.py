@@ -18,8 +18,8 @@ from ..storage.transactions import (
     cannot_commit,
     check_constraints,
     close_if_left_open,
-    find_blocks,
     is_begun,
+    is_used,
     mark_beginning,
     require_commit,
     require_whole,
@@ -80,11 +80,9 @@ class RequestTransactions:
         """
         statement = None
         for name, block in self._blocks.items():
-            begun = is_begun(block.connection)
-            is_used = begun or block.connection.run_on_commit
-            if block.atomic is self._atomic_requests.get(name) and block.front is None and is_used:
+            if block.atomic is self._atomic_requests.get(name) and block.front is None and is_used(block.connection):
                 block.front = SentSavepoint(block.connection)
-                if name == alias and begun and takes_several(block.connection):
+                if name == alias and is_begun(block.connection) and takes_several(block.connection):
                     statement = block.front.statement
                 else:
                     block.front.send()
@@ -117,13 +115,6 @@ class RequestTransactions:
             # Another database may have gone away. A transaction that stays open would break all later requests.
             self._blocks[alias] = ours
 
-    def find_commit(self) -> str | None:
-        """Return an alias on which Django will commit a request that runs without a claim, or None."""
-        for alias, atomic in self._atomic_requests.items():
-            if connections[alias].atomic_blocks == [atomic] and not connections[alias].needs_rollback:
-                return alias
-        return None
-
     def are_left(self, connection: BaseDatabaseWrapper) -> bool:
         """Return ``True`` if only Django's own transaction is open, ``False`` otherwise."""
         alias = connection.alias
@@ -134,8 +125,6 @@ class RequestTransactions:
         for alias in aliases or self._atomic_requests:
             if self.are_left(connections[alias]):
                 connections[alias].atomic_blocks[-1].__exit__(_RolledBack, _RolledBack(), None)
-            elif alias in self._atomic_requests and find_blocks(connections[alias]):
-                transaction.set_rollback(True, using=alias)  # The innermost block may be one of the project.
 
     def give_back(self) -> None:
         """Open the blocks of Django again that have ended, because Django will end them."""
@@ -316,8 +305,8 @@ def _find_obstacle(connection: BaseDatabaseWrapper) -> ImproperlyConfigured | No
         return ImproperlyConfigured(
             f"An atomic() block on {connection.alias!r} is open around an idempotent view, a function under @once, an "
             "operation or a sweep. If it rolled back later, the recorded response would be lost after it was sent. "
-            "Remove the block (look for a decorator, a middleware, or ATOMIC_REQUESTS around a view that is not "
-            "idempotent): the code inside opens its own transactions. Or call the function after the block, by "
+            "Remove the block (look for a decorator, a middleware, or a calling view that is idempotent itself or has "
+            "ATOMIC_REQUESTS): the code inside opens its own transactions. Or call the function after the block, by "
             "transaction.on_commit() or a task's delay_on_commit(), or let it join the transaction: "
             "@once(mode=IdempotencyMode.ATOMIC, ...)."
         )

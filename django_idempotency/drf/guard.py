@@ -19,17 +19,15 @@ from django.http.response import HttpResponseBase
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
 
-from ..claims.claiming import report_outage
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
-from ..http.exchange import Exchange, KeySource, functions_told_apart
+from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
 from ..http.requests import has_key
 from ..http.responses import replace_content
-from ..storage.errors import is_out_of_reach
 from .policies import find_policy
 from .responses import capture_page, make_placeholder, render_refusal
 
@@ -77,15 +75,13 @@ class Guard:
         attributes = vars(self._view)
         before = {name: attributes[name] for name in self._patched if name in attributes}
         try:
-            with self._exchange:
+            with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
                 self._guard_handlers()
                 return self._finish(self._dispatch(dispatch, args, kwargs))
         except IdempotencyError as error:
+            if not self._exchange.is_in_charge:
+                raise
             return self._refuse_late(error)
-        except DatabaseFailure as error:
-            if is_out_of_reach(error) and self._has_unclaimed_key():
-                return self._refuse_late(report_outage(error))
-            raise
         finally:
             # A project's own dispatch may try the same view once more, which needs a guard of its own.
             for name in self._patched:
@@ -140,13 +136,13 @@ class Guard:
                 self._replacement = self._exchange.admit(_ViewSource(self._view, request, policy, method, handler))
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
-            with functions_told_apart():
+            with self._exchange.functions_told_apart():
                 return handler(request, *args, **kwargs)
-        except IdempotencyError as error:
-            # Not raised further, because an exception handler of the project could only make it less exact.
-            self._replacement = self._refuse(self._abandon(error))
-            return make_placeholder(self._replacement)
         except Exception as error:
+            if isinstance(error, IdempotencyError) and self._exchange.is_in_charge:
+                # Not raised further, because an exception handler of the project could only make it less exact.
+                self._replacement = self._refuse(self._abandon(error))
+                return make_placeholder(self._replacement)
             self._exception = error
             self._exchange.undo()
             raise

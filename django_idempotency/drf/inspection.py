@@ -11,11 +11,11 @@ from rest_framework.views import APIView
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http import inspection as plain
-from ..http.inspection import Protection, ViewInUse, find_handlers
+from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_inherited, mentions
 from .mixin import IdempotencyMixin
-from .policies import Mark, find_marks, mark_of
+from .policies import Mark, find_called, find_marks, mark_of
 
 
 @dataclass(frozen=True)
@@ -89,6 +89,7 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
     names = (f"{endpoint}:{name}" if actions else endpoint for _, name in handlers)
+    called = (each for method, name in handlers if method in methods for each in find_called(cls, name))
     return Protection(
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers}))})",
         policy=policy,
@@ -98,6 +99,7 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
         identity=id(cls),
         own_scope=_overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
+        skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         models=_find_models(view),
     )
 
@@ -128,9 +130,13 @@ def _why_anonymous(view: ViewInUse) -> str | None:
         return None
     if not authentication and not _overrides(view.cls, "get_authenticators"):
         return "has no authentication classes"
-    if all(_admits_anonymous(each) for each in permissions or ()) and not _overrides(view.cls, "get_permissions"):
-        return "admits anonymous callers by its permission classes"
-    return None
+    return "admits anonymous callers by its permission classes" if _admits_all(view) else None
+
+
+def _admits_all(view: ViewInUse) -> bool:
+    permissions = _read_attribute(view, "permission_classes")
+    are_known = isinstance(permissions, list | tuple) and not _overrides(view.cls, "get_permissions")
+    return are_known and all(map(_admits_anonymous, permissions))
 
 
 def _admits_anonymous(permission: Any) -> bool:

@@ -33,7 +33,11 @@ def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., H
     async def run(*args: Any, **kwargs: Any) -> HttpResponseBase:
         return await view(*args, **kwargs)
 
-    return async_to_sync(run)
+    def wait(*args: Any, **kwargs: Any) -> HttpResponseBase:
+        # Anew each time: before asgiref 3.12, it keeps the event loop of another request, which ends under WSGI.
+        return async_to_sync(run)(*args, **kwargs)
+
+    return wait
 
 
 def to_async(view: Callable[..., HttpResponseBase]) -> Callable[..., Awaitable[HttpResponseBase]]:

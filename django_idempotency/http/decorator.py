@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial, update_wrapper
+from inspect import unwrap
 from typing import Any, TypeVar, overload
 
 from django.http import HttpRequest
@@ -15,11 +16,13 @@ from ..conf import current
 from ..core.errors import IdempotencyError
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
 from ..core.scope import endpoint_name
+from ..core.states import IdempotencyMode
 from .asynchronous import is_async, to_async, to_sync
 from .atomic_requests import leads_to, transactions_of
-from .exchange import Exchange, KeySource, functions_told_apart
+from .exchange import Exchange, KeySource
 from .layers import dotted_path, layers_of
 from .problems import problem_response
+from .requests import has_key
 from .validation import class_of, validate_name, validate_view
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
@@ -63,13 +66,15 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     return protected
 
 
-def _guard(view: Callable[..., HttpResponseBase], named: Any, policy: IdempotencyPolicy) -> Any:
+def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
     """:param named: the function or class that the endpoint is named after."""
-    name, is_target = dotted_path(named), partial(leads_to, view=named)
+    # method_decorator wraps a method anew for each call, so the URL leads only to what is inside.
+    name, is_target = dotted_path(named), partial(leads_to, view=unwrap(named))
 
     def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
+        exchange = Exchange(request, transactions_of(request, is_target))
         try:
-            with Exchange(request, transactions_of(request, is_target)) as exchange:
+            with exchange:
                 resolved = current().resolve(policy)
                 # A middleware may have taken the method from a header, in small letters.
                 method = (request.method or "").upper()
@@ -78,10 +83,12 @@ def _guard(view: Callable[..., HttpResponseBase], named: Any, policy: Idempotenc
                     replayed = exchange.admit(KeySource(request, resolved, endpoint, args, kwargs))
                     if replayed is not None:
                         return replayed
-                with functions_told_apart():
+                with exchange.functions_told_apart():
                     response = view(request, *args, **kwargs)
                 return exchange.finish(response)
         except IdempotencyError as error:
+            if not exchange.is_in_charge:
+                raise
             return problem_response(error, html=_wants_html(request))
 
     return guarded
@@ -89,10 +96,18 @@ def _guard(view: Callable[..., HttpResponseBase], named: Any, policy: Idempotenc
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:
     in_thread = to_async(_guard(to_sync(view), named, policy))
+    refuse_or_count = to_async(_guard(lambda *_, **__: None, named, policy))
 
     async def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        # A GET may wait for news until its client hangs up. It must end then, and needs no thread of its own.
-        return await (view if request.method in SAFE_METHODS else in_thread)(request, *args, **kwargs)
+        if request.method not in SAFE_METHODS:
+            resolved = current().resolve(policy)
+            if has_key(request, elsewhere=resolved.key is not None) or resolved.mode is IdempotencyMode.PHASED:
+                return await in_thread(request, *args, **kwargs)
+            refusal: HttpResponseBase | None = await refuse_or_count(request)
+            if refusal is not None:
+                return refusal
+        # Without a claim, the view needs no thread. It ends if its client hangs up, and its tasks can outlive it.
+        return await view(request, *args, **kwargs)
 
     return guarded
 

@@ -10,13 +10,13 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
-from django.db import transaction
+from django.db import Error as DatabaseFailure, transaction
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.translation import get_language
 
 from ..claims.claim import Claim, HandlerResult, current_claim
-from ..claims.claiming import KeyedRequest, Replay, claim_key, outage_reported
+from ..claims.claiming import KeyedRequest, Replay, claim_key, outage_reported, report_outage
 from ..claims.transactions import RequestTransactions
 from ..conf import current
 from ..core.errors import (
@@ -38,6 +38,7 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import is_out_of_reach
+from ..storage.transactions import find_last_commit
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -73,20 +74,6 @@ class KeySource:
         return read_content(self.request, by_user(self.request), self.args, self.kwargs, self.policy)
 
 
-@contextmanager
-def functions_told_apart() -> Iterator[None]:
-    """Call the handler in this block. A refusal that a retry does not help against is not about the key of its request.
-
-    :raises RuntimeError: the handler has called a function under ``once``, whose key was refused.
-    """
-    try:
-        yield
-    except IdempotencyError as error:
-        if _has_failed(error):  # as by an operation
-            raise
-        raise RuntimeError(f"A function that the view calls has a key of its own, and was refused: {error}") from error
-
-
 def _has_failed(error: BaseException) -> bool:
     """Return ``True`` if ``error`` says that this attempt has failed, and not that its key or content is wrong."""
     may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
@@ -97,7 +84,7 @@ class Exchange:
     """One request to a protected view, from the transactions that it opens to its response.
 
     Use it in a ``with`` statement: call ``admit``, then the handler, then ``finish``. If an exception leaves the
-    block, everything is rolled back. The block can raise an :class:`IdempotencyError`, which is what to send.
+    block, the claim is rolled back. If that is an :class:`IdempotencyError` and ``is_in_charge`` is true, send it.
     """
 
     def __init__(self, request: HttpRequest, transactions: RequestTransactions) -> None:
@@ -107,6 +94,8 @@ class Exchange:
         self._unprotected: tuple[RequestOutcome, str] | None = None
         """The outcome and the endpoint to report if the request runs without a claim."""
         self._session = SessionKeeper(request)
+        self.is_in_charge = False
+        """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
 
     def __enter__(self) -> Self:
         return self
@@ -123,13 +112,43 @@ class Exchange:
 
         :raises IdempotencyError: the request is refused. The handler must not run.
         """
+        self.is_in_charge = True
         try:
             request = self._read(source)
+            self.is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)
-        except BaseException:
-            # Django may mail a report of the request, and a view names its secret fields only when it runs.
-            vars(self._request).setdefault("sensitive_post_parameters", "__ALL__")
-            raise
+        finally:
+            if self.is_in_charge and self._claim is None:
+                # Django may mail a report of the request, and a view names its secret fields only when it runs.
+                vars(self._request).setdefault("sensitive_post_parameters", "__ALL__")
+
+    @contextmanager
+    def outage_refused(self, has_unclaimed_key: Callable[[], bool]) -> Iterator[None]:
+        """Run a view in this block that authenticates its caller before ``admit``.
+
+        :raises StoreUnavailable: the database is down, and the request has a key.
+        """
+        try:
+            yield
+        except DatabaseFailure as error:
+            if not (is_out_of_reach(error) and has_unclaimed_key()):
+                raise
+            self.is_in_charge = True
+            raise report_outage(error) from error
+
+    @contextmanager
+    def functions_told_apart(self) -> Iterator[None]:
+        """Call the handler in this block. A refusal that no retry helps against is not about the key of its request.
+
+        :raises RuntimeError: the handler has called a function under ``once``, whose key was refused.
+        """
+        try:
+            yield
+        except IdempotencyError as error:
+            if not self.is_in_charge or _has_failed(error):  # as by an operation
+                raise
+            message = f"A function that the view calls has a key of its own, and was refused: {error}"
+            raise RuntimeError(message) from error
 
     def _read(self, source: KeySource) -> KeyedRequest | None:
         """Return the request with its key, or None if it runs without a claim."""
@@ -168,6 +187,7 @@ class Exchange:
             if isinstance(claimed, Replay):
                 return replay(claimed.response, policy, self._request)
             self._claim = claimed
+            self._session.note_key()
         except ResponseNotStored as error:
             error.record_id = record_id(request.scope, request.key)
             raise
@@ -194,7 +214,7 @@ class Exchange:
         :raises IdempotencyError: ``response`` must not be sent. Send this error instead.
         """
         if self._claim is None:
-            self._report_unprotected(self._transactions.find_commit())
+            self._report_unprotected(find_last_commit())
             return response
         hit_failpoint("after_effect")
         self._claim.before_rendering()
@@ -239,7 +259,7 @@ class Exchange:
             error = better
             raise
         finally:
-            if _has_failed(error) or is_out_of_reach(error):
+            if self.is_in_charge and _has_failed(error):
                 # We make a response of this error, so Django would commit. But the client repeats the request, and with
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()

@@ -63,6 +63,7 @@ class Protection:
     :param own_scope: the view overrides ``get_idempotency_scope``.
     :param asks_middleware: a middleware authenticates the callers, and not the view.
     :param anonymous: why callers can be anonymous, if that is certain.
+    :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param models: the models that the view names.
     """
 
@@ -73,6 +74,7 @@ class Protection:
     own_scope: bool = False
     asks_middleware: bool = False
     anonymous: str | None = None
+    skips_decorator: bool = False
     models: frozenset[Any] = frozenset()
 
 
@@ -130,6 +132,17 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
         if isinstance(layer, FunctionType) and "request_method_list" in layer.__code__.co_freevars:
             methods &= set(getclosurevars(layer).nonlocals["request_method_list"])
     return methods
+
+
+def has_unknown_decorator(handler: Any) -> bool:
+    """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
+    wrappers = (layer for layer in layers_of(handler) if own_attribute(layer, "__wrapped__"))
+    # Not their __module__, which functools.wraps copies from the handler.
+    return any(not getattr(each, "__globals__", {}).get("__name__", "").startswith(_HARMLESS) for each in wrappers)
+
+
+_HARMLESS = ("contextlib", "django.views.", "django_idempotency.", "drf_spectacular.", "ninja.", "rest_framework.")
+"""The decorators of these modules check no access. That of ``contextlib`` is ``atomic()``."""
 
 
 def _find_callbacks(resolver: Any, prefix: str = "", *, in_admin: bool = False) -> Iterator[tuple[Any, str, bool]]:

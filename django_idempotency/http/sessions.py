@@ -18,17 +18,21 @@ from django.http import HttpRequest
 
 
 class SessionKeeper:
-    """Looks after the session that a request has when it reaches a protected view. It may have none."""
+    """Looks after the session of a request to a protected view, if it has one."""
 
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
-        self._first = self._session
-        self._first_key = getattr(self._first, "session_key", None)
+        self._first: Any = None
+        self._first_key: str | None = None
 
     @property
     def _session(self) -> Any:
         # Authentication may replace it, such as by a session whose key is in a header.
         return getattr(self._request, "session", None)
+
+    def note_key(self) -> None:
+        """Call this right before the handler. If this very session has another key later, the handler changed it."""
+        self._first, self._first_key = self._session, getattr(self._session, "session_key", None)
 
     @contextmanager
     def kept(self) -> Iterator[None]:
@@ -40,13 +44,14 @@ class SessionKeeper:
         try:
             yield
         finally:
-            session = self._session
+            session = self._first
             if isinstance(session, SessionStore) and session.session_key != self._first_key:
                 # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
                 with suppress(DatabaseFailure, CreateError):
-                    if session is self._first and self._first_key is not None:
+                    # After a login the old row stays, because the client gets no new cookie with a 503.
+                    if session.session_key is None:
                         session.delete(self._first_key)
-                    if _has_lost_row(session):
+                    elif _has_lost_row(session):
                         session.save(must_create=True)
 
     def save_with_effect(self) -> None:

@@ -8,17 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import copy
+from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any, cast
 
 from asgiref.sync import sync_to_async
-from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from ninja.errors import ValidationError
 from ninja.operation import Operation
 
-from ..claims.claiming import report_outage
 from ..claims.transactions import RequestTransactions
 from ..conf import current
 from ..core.errors import IdempotencyError
@@ -26,11 +25,10 @@ from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy
 from ..core.scope import endpoint_name
 from ..http.asynchronous import to_sync
-from ..http.exchange import Exchange, KeySource, functions_told_apart
+from ..http.exchange import Exchange, KeySource
 from ..http.problems import problem_response
 from ..http.requests import has_key, read_content
 from ..scopes import GENERIC, by_credential, by_user
-from ..storage.errors import is_out_of_reach
 
 _IN_FORCE = "_idempotency_in_force"
 
@@ -59,7 +57,7 @@ class Guard:
         self._policy = policy
         self._request = request
         self._arguments = arguments
-        self._key_elsewhere = policy.key is not None
+        self._user_before = getattr(request, "user", None)
         self._exchange = Exchange(request, transactions)
         self._exception: Exception | None = None
         """What the function or the validation raised."""
@@ -67,26 +65,27 @@ class Guard:
     def run(self, operation: Operation) -> HttpResponseBase:
         """Run the operation, and return the response to send."""
         try:
-            with self._exchange:
+            with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
                 return self._exchange.finish(self._run_guarded(operation), self._exception)
         except IdempotencyError as error:
+            if not self._exchange.is_in_charge:
+                raise
             return problem_response(error)
-        except DatabaseFailure as error:
-            is_before_claim = not is_in_force(self._request, self._policy)  # The authentication raised it.
-            if is_before_claim and is_out_of_reach(error) and has_key(self._request, elsewhere=self._key_elsewhere):
-                return problem_response(report_outage(error))
-            raise
+
+    def _has_unclaimed_key(self) -> bool:
+        is_before_claim = not is_in_force(self._request, self._policy)
+        return is_before_claim and has_key(self._request, elsewhere=self._policy.key is not None)
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
         run_checks: Any = operation._run_checks  # noqa: SLF001 - see above
         on_exception, run = operation.api.on_exception, cast("Any", type(operation).run)
 
         def run_checks_and_claim(request: HttpRequest) -> HttpResponse | None:
-            response: HttpResponse | None = run_checks(request) or self._claim()
+            response: HttpResponse | None = run_checks(request) or self._claim(operation)
             return response
 
         async def await_checks_and_claim(request: HttpRequest) -> HttpResponse | None:
-            return await run_checks(request) or await sync_to_async(self._claim)()
+            return await run_checks(request) or await sync_to_async(self._claim)(operation)
 
         def undo_first(request: HttpRequest, error: Exception) -> HttpResponse:
             self._note(error)
@@ -110,47 +109,57 @@ class Guard:
             self._exception.status_code = 400  # type: ignore[attr-defined]
         return response
 
-    def _claim(self) -> HttpResponse | None:
+    def _claim(self, operation: Operation) -> HttpResponse | None:
         """Return the recorded response, or None if the function must run."""
         setattr(self._request, _IN_FORCE, self._policy)
         policy, method = current().resolve(self._policy), self._request.method or ""
         if method not in policy.methods:
             return None
         endpoint = endpoint_name(self._name, None, method, policy.endpoint)
-        return self._exchange.admit(_OperationSource(self._request, policy, endpoint, kwargs=self._arguments))
+        source = _OperationSource(self._request, policy, endpoint, (), self._arguments, self._user_before)
+        try:
+            return self._exchange.admit(source)
+        except IdempotencyError:
+            raise
+        except Exception as error:  # noqa: BLE001 - A scope may raise an HttpError, as the function would.
+            return operation.api.on_exception(self._request, error)
 
     def _note(self, error: Exception) -> None:
         """Keep the error, which decides whether the response that is made of it will be recorded."""
-        if isinstance(error, IdempotencyError):
+        if isinstance(error, IdempotencyError) and self._exchange.is_in_charge:
             # An operation raised it. An exception handler of the project could only make it less exact.
-            with functions_told_apart():
+            with self._exchange.functions_told_apart():
                 raise error
         self._exception = error
 
 
+@dataclass
 class _OperationSource(KeySource):
-    """Reads the caller from where Ninja puts it."""
+    """Reads the caller from where Ninja puts it.
+
+    :param user_before: ``request.user`` before the authentication. It is that of the session, who may be another one.
+    """
+
+    user_before: Any = None
 
     def read_principal(self) -> str | None:
-        # by_user and by_credential would find the user of the session, who may be another one.
-        scope = _find_caller if self.policy.scope in GENERIC else self.policy.scope
-        return scope(self.request)
+        """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
+        if self.policy.scope not in GENERIC:
+            return super().read_principal()
+        auth = getattr(self.request, "auth", None)
+        user = self._find_user() if self.policy.scope is by_user else self._find_returned_user()
+        return user or by_credential(SimpleNamespace(user=auth, auth=auth))
 
     def read_content(self) -> Content:
         # Without the API key, which the scope has if it matters: a client may have renewed it.
-        return read_content(self.request, _find_user(self.request), (), self.kwargs, self.policy)
+        return read_content(self.request, self._find_user(), (), self.kwargs, self.policy)
 
+    def _find_user(self) -> str | None:
+        """Return the user whom the authentication has returned, or has put into ``request.user``."""
+        is_set = getattr(self.request, "user", None) is not self.user_before
+        return self._find_returned_user() or (by_user(self.request) if is_set else None)
 
-def _find_caller(request: HttpRequest) -> str | None:
-    """Return the principal that the authentication of Ninja found: a user, or an API key.
-
-    If it only let the caller in, the principal is the user of the session. If it found something else, such as the
-    claims of a token, there is none: the session may be that of another user.
-    """
-    auth = getattr(request, "auth", None)
-    return _find_user(request) or by_credential(SimpleNamespace(user=auth, auth=auth))
-
-
-def _find_user(request: HttpRequest) -> str | None:
-    auth = getattr(request, "auth", None)
-    return by_user(request if auth is None or auth is True else SimpleNamespace(user=auth, auth=auth))
+    def _find_returned_user(self) -> str | None:
+        """If the authentication has only let the caller in, return the user of the session."""
+        auth = getattr(self.request, "auth", None)
+        return by_user(self.request if auth is None or auth is True else SimpleNamespace(user=auth, auth=auth))

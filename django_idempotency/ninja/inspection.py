@@ -10,7 +10,7 @@ from ninja.openapi import views as openapi
 from ninja.operation import Operation, PathView
 
 from ..core.policy import IdempotencyPolicy
-from ..http.inspection import Protection, ViewInUse
+from ..http.inspection import Protection, ViewInUse, has_unknown_decorator
 from ..http.layers import dotted_path, layers_of, own_attribute
 
 
@@ -24,6 +24,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
                 (policy.endpoint or name, method) for method in operation.methods if method in (policy.methods or ())
             ),
             identity=id(policy),
+            skips_decorator=not operation.auth_callbacks and has_unknown_decorator(operation.view_func),
         )
         for operation in find_operations(view.callback)
         if (policy := _find_policy(operation)) is not None

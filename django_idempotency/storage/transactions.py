@@ -34,6 +34,15 @@ def find_blocks(connection: BaseDatabaseWrapper) -> list[Any]:
     return [block for block in connection.atomic_blocks if not block._from_testcase]  # type: ignore[attr-defined]  # noqa: SLF001
 
 
+def find_last_commit() -> str | None:
+    """Return the alias of the open transaction that will commit last, or None. That of a ``TestCase`` never does."""
+    for connection in reversed(connections.all(initialized_only=True)):  # as ATOMIC_REQUESTS nests them
+        blocks = connection.atomic_blocks
+        if blocks and find_blocks(connection) == blocks and not connection.needs_rollback:
+            return connection.alias
+    return None
+
+
 def cannot_commit(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the open transaction can only roll back, even if the view has caught the error."""
     if connection.needs_rollback or connection.closed_in_transaction or connection.connection is None:
@@ -60,6 +69,11 @@ def _status(connection: BaseDatabaseWrapper) -> int | None:
 def is_begun(connection: BaseDatabaseWrapper) -> bool:
     """Return ``False`` if no statement has run in the open transaction. Only PostgreSQL can tell."""
     return _status(connection) != IDLE
+
+
+def is_used(connection: BaseDatabaseWrapper) -> bool:
+    """Return ``False`` if a rollback would lose nothing: no statement has run, and no ``on_commit`` hook waits."""
+    return is_begun(connection) or bool(connection.run_on_commit)
 
 
 def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> None:

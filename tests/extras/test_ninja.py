@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from datetime import timedelta
+from functools import wraps
 
 import pytest
 from django.conf.urls.i18n import i18n_patterns
@@ -16,7 +17,7 @@ from django.urls import path
 from django.views.decorators.cache import never_cache
 from ninja import File, NinjaAPI, Router, Schema, UploadedFile
 from ninja.decorators import decorate_view
-from ninja.errors import ValidationError
+from ninja.errors import HttpError, ValidationError
 from ninja.operation import Operation
 from ninja.security import APIKeyHeader, django_auth
 from ninja.testing import TestClient
@@ -27,7 +28,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body
 from django_idempotency.ninja import idempotent
-from django_idempotency.scopes import GENERIC
+from django_idempotency.scopes import GENERIC, by_user
 from example_project.client import Request
 from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
@@ -468,3 +469,40 @@ def test_a_view_that_calls_an_operation_undoes_both(site, in_atomic_requests):
     assert site.send(None).status_code == 500
     assert rows() == 0
     assert not connection.in_atomic_block
+
+
+def test_a_check_finds_a_decorator_that_may_be_all_the_access_control(site):
+    def signed(function):
+        return wraps(function)(lambda request: function(request) if "Signature" in request.headers else None)
+
+    api, publish = add_api(site)
+    for name, auth, decorate in [("open", None, signed), ("closed", django_auth, signed), ("bare", None, lambda f: f)]:
+        api.post(name, auth=auth)(decorate(idempotent(endpoint=name, scope=lambda request: "stripe")(new())))
+    publish()
+    assert [each.id for each in check_views()] == ["django_idempotency.W045"]
+
+
+@pytest.mark.parametrize(("scope", "of_colleague"), [(by_user, 200), (lambda request: "company", 422)])
+def test_a_user_whom_the_authentication_puts_into_the_request_counts(site, settings, scope, of_colleague):
+    def authenticate(request):
+        request.user = User.objects.get_or_create(username=request.headers["X-Key"][:3])[0]
+        return request.headers["X-Key"]
+
+    settings.IDEMPOTENCY = {"SCOPE": scope}
+    api, publish = add_api(site, auth=authenticate)
+    add_payments(api)
+    publish()
+    first, renewed, colleague = (
+        site.send(to="/api/pay", body={"amount": 5}, headers={"X-Key": token}, user=None)
+        for token in ("ann-1", "ann-2", "bob-1")
+    )
+    assert_replays(renewed, first)
+    assert (colleague.status_code, colleague.get("Idempotent-Replayed")) == (of_colleague, None)
+
+
+def test_what_a_scope_raises_reaches_the_exception_handlers(site):
+    def by_shop(request):
+        raise HttpError(403, "no shop")
+
+    site.add(operation(Handling(answers()), {"scope": by_shop}))
+    assert site.send().json() == {"detail": "no shop"}

@@ -1310,3 +1310,16 @@ def drop_partitions(cursor, keep):
     )
     for (name,) in cursor.fetchall():
         cursor.execute(f"DROP TABLE {name}")
+
+
+def test_a_decorator_that_may_be_all_the_access_control_of_a_view(of_views):
+    def webhook(decorator, permission):
+        class Webhook(IdempotencyMixin, APIView):
+            permission_classes = (permission,)
+            post = decorator(idempotent(scope=by_header)(lambda view, request: Response()))
+
+        return Webhook.as_view()
+
+    assert ids(of_views(webhook(method_decorator(polite), AllowAny))) == {"W045"}
+    assert not of_views(webhook(polite, IsAuthenticated))
+    assert not of_views(webhook(transaction.atomic, AllowAny))

@@ -7,7 +7,7 @@ from datetime import timedelta
 from uuid import uuid4
 
 import pytest
-from django.db import OperationalError, connection
+from django.db import OperationalError, connection, transaction
 from django.utils import timezone
 
 from django_idempotency import IdempotencyMode, signals
@@ -242,6 +242,14 @@ class TestLate:
         assert site.send(headers=self.sent(timedelta(0))).status_code == 201
         assert heard.take() == ["takeover"]
 
+    def test_a_longer_retention_lets_a_request_run_that_was_refused(self, site, settings):
+        """A limit, of which the guide warns: the record that the request may have had is gone."""
+        site.add(viewset(Handling(answers()), {"refuse_late": True}))
+        late = self.sent(timedelta(hours=2))
+        assert site.send(headers=late).status_code == 410
+        settings.IDEMPOTENCY = {**settings.IDEMPOTENCY, "RETENTION": timedelta(hours=4)}
+        assert site.send(headers=late).status_code == 201
+
     def test_without_refusal_it_runs_and_is_counted(self, site, heard):
         site.add(viewset(Handling(answers()), {}))
         assert site.send(headers=self.sent(timedelta(hours=2))).status_code == 201
@@ -354,3 +362,17 @@ class TestObserveOnly:
             site.send()
         said = [each for each in caplog.records if "OBSERVE_ONLY" in each.getMessage()]
         assert [each.levelname for each in said] == ["WARNING"]
+
+
+def test_a_receiver_that_fails_does_not_undo_a_request_without_a_key(site, heard):
+    def fail(**kwargs):
+        with transaction.atomic(savepoint=False):  # as Model.save() does
+            raise OperationalError
+
+    site.add(transaction.atomic(function(Handling(answers()), {"required": False})))
+    signals.counted.connect(fail)
+    try:
+        assert site.send(None).status_code == 201
+    finally:
+        signals.counted.disconnect(fail)
+    assert (rows(), heard.take()) == (1, ["missing_key"])

@@ -8,6 +8,7 @@ import re
 import pytest
 from django.http import HttpResponse
 from django.utils.log import AdminEmailHandler
+from django.views.debug import SafeExceptionReporterFilter
 from django.views.decorators.debug import sensitive_post_parameters
 
 from django_idempotency import OutcomeRules
@@ -140,3 +141,18 @@ def test_mails_about_errors_before_the_view_show_no_form(site, settings, monkeyp
     for to in ("/early/", "/late/"):
         assert site.send(to=to, body=b"card=4111-1111&memo=a-memo", content_type=FORM).status_code == 500
     assert [("4111-1111" in mail.body, "a-memo" in mail.body) for mail in mailoutbox] == [(False, False), (False, True)]
+
+
+def test_reports_about_errors_after_a_replay_show_no_form(site):
+    view, shown = idempotent_view(endpoint="pay")(sensitive_post_parameters("card")(lambda request: HttpResponse())), []
+
+    def reporting(request):
+        response = view(request)
+        shown.append(SafeExceptionReporterFilter().get_post_parameters(request)["card"])
+        return response
+
+    site.add(reporting)
+    for _ in range(2):
+        response = site.send(body=b"card=4111", content_type="application/x-www-form-urlencoded")
+    assert shown == [SafeExceptionReporterFilter.cleansed_substitute] * 2
+    assert response["Idempotent-Replayed"] == "true"

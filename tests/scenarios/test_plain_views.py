@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.decorators import login_required, permission_required
 from django.contrib.auth.models import User
 from django.http import HttpResponse
-from django.test import Client
+from django.test import Client, RequestFactory
 from django.utils import translation
 from django.utils.decorators import method_decorator
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 
 from django_idempotency.http import idempotent_view
+from django_idempotency.http.asynchronous import to_async, to_sync
 
 from .site import KEY, Handling, assert_replays, effect, problem, records, rows
 from .table import answers
@@ -147,3 +152,37 @@ class TestPeople:
             assert response.status_code == 400
             assert b"<script>" not in response.content
             assert b"<b>" not in response.content
+
+
+def test_without_a_key_a_task_of_an_asynchronous_view_can_query_after_it():
+    @idempotent_view(endpoint="feeding", required=False)
+    async def view(request):
+        async def query_later():
+            await request.is_answered.wait()
+            return await sync_to_async(lambda: "rows")()  # as each asynchronous query does
+
+        request.task = asyncio.create_task(query_later())
+        return HttpResponse()
+
+    async def serve(request):
+        request.is_answered = asyncio.Event()
+        await view(request)
+        request.is_answered.set()
+        return await request.task
+
+    assert asyncio.run(serve(RequestFactory().post("/"))) == "rows"
+
+
+def test_under_wsgi_a_request_does_not_run_in_the_event_loop_of_another_one():
+    """That one would cancel it when it ends. Only versions of asgiref before 3.12 can get this wrong."""
+
+    async def view(is_first):
+        loops.append(asyncio.get_running_loop())
+        if is_first:
+            await asyncio.wrap_future(workers.submit(lambda: async_to_sync(guarded)(False)))
+        return HttpResponse()
+
+    loops, guarded = [], to_async(to_sync(view))
+    with ThreadPoolExecutor(1) as workers:
+        async_to_sync(guarded)(True)
+    assert len(set(loops)) == 2

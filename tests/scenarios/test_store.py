@@ -257,6 +257,17 @@ class TestGoneMeanwhile:
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
+    def test_the_session_ends_before_that_of_the_browser_is_saved(self, site, settings):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def handle(call):
+            call.django_request.session["cart"] = "empty"
+            hang_up()
+            return Reply(201)
+
+        site.add(viewset(Handling(handle), {}))
+        assert problem(site.send()) == "transaction-conflict"
+
     @pytest.mark.parametrize("how", ["silent for too long", "cut off"])
     def test_the_session_ends_by_a_timeout_or_a_broken_line(self, site, mode, how, caplog):
         def handle(call):

@@ -18,6 +18,7 @@ from django.http import JsonResponse
 from django.test import RequestFactory
 from django.utils.decorators import method_decorator
 from django.views import View
+from psycopg.errors import ConnectionFailure
 from rest_framework.decorators import api_view
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.permissions import BasePermission
@@ -88,10 +89,10 @@ class TestAtomicRequests:
         assert rows() == 0
 
     @every_framework
-    def test_without_a_key_a_view_is_rolled_back_if_a_function_in_it_is_refused(self, site, in_atomic_requests, way):
-        in_atomic_requests()
-        site.add(way(Handling(raises(InProgress)), {"required": False}))
-        assert problem(site.send(None)) == "in-progress"
+    def test_without_a_key_the_refusal_of_a_function_leaves_the_view(self, site, way):
+        """If it became a response, the block around the view would commit the first half, and each retry again."""
+        site.add(transaction.atomic(way(Handling(raises(InProgress)), {"required": False})))
+        assert site.send(None).exc_info[0] is InProgress
         assert rows() == 0
 
     def test_without_a_key_a_refusal_that_is_returned_keeps_its_row(self, site, in_atomic_requests):
@@ -173,6 +174,14 @@ def tells_tenant(call=None):
         return Reply(200, cursor.fetchone()[0])
 
 
+def with_hook(view, hook):
+    def registering(request):
+        transaction.on_commit(hook)
+        return view(request)
+
+    return registering
+
+
 class TestInFrontOfTheView:
     """What a decorator does in the transaction of ATOMIC_REQUESTS is as durable as without protection."""
 
@@ -193,20 +202,26 @@ class TestInFrontOfTheView:
     def test_its_hooks_run_though_the_key_is_released(self, site, in_atomic_requests):
         """Also if it has sent no statement, so that the transaction looks unused."""
         in_atomic_requests()
-        view, audit = function(Handling(answers(403)), {"scope": lambda request: "ann"}), Mock()
-
-        def auditing(request):
-            transaction.on_commit(audit)
-            return view(request)
-
-        site.add(auditing)
+        site.add(with_hook(function(Handling(answers(403)), {"scope": lambda request: "ann"}), audit := Mock()))
         assert site.send(user=None).status_code == 403
         assert (audit.call_count, rows()) == (1, 0)
 
-    @pytest.mark.parametrize("error", [ValidationError, InProgress])
-    def test_without_a_key_its_own_block_is_rolled_back_with_the_view(self, site, in_atomic_requests, error):
+    def test_one_of_its_hooks_that_fails_does_not_replace_a_replay(self, site, in_atomic_requests):
         in_atomic_requests()
-        view = viewset(Handling(raises(error)), {"required": False})
+        site.add(with_hook(function(Handling(answers()), {}), Mock(side_effect=ConnectionError)))
+        first = site.send()
+        assert_replays(site.send(), first)
+
+    @postgres_only
+    def test_no_success_lacks_its_hooks_if_a_partition_is_missing(self, site, in_atomic_requests, monkeypatch):
+        in_atomic_requests()
+        site.add(with_hook(function(Handling(answers()), {"scope": lambda request: "ann"}), audit := Mock()))
+        monkeypatch.setattr(coverage, "is_covered", Mock(side_effect=[False, True]))
+        assert [(site.send(user=None).status_code, audit.call_count) for _ in range(2)] == [(503, 0), (201, 1)]
+
+    def test_without_a_key_its_own_block_is_rolled_back_with_the_view(self, site, in_atomic_requests):
+        in_atomic_requests()
+        view = viewset(Handling(raises(ValidationError)), {"required": False})
 
         @transaction.atomic
         def charging_a_fee(request):
@@ -214,7 +229,7 @@ class TestInFrontOfTheView:
             return view(request)
 
         site.add(charging_a_fee)
-        assert site.send(None).status_code in (400, 409)
+        assert site.send(None).status_code == 400
         assert rows() == 0
 
     @pytest.mark.parametrize("error", [ValidationError, InProgress])
@@ -247,13 +262,19 @@ class TestInFrontOfTheView:
         assert (rows(), records()) == (0, 0)
 
     def test_a_success_that_a_decorator_makes_of_an_exception_is_not_lost(self, site, in_atomic_requests):
+        """Also if the exception says that a database is down, which may be another one."""
         in_atomic_requests()
-        view = function(Handling(raises(LookupError)), {"required": False})
+
+        def meet_outage(call):
+            effect()
+            raise OperationalError from ConnectionFailure()
+
+        view = function(Handling(meet_outage), {"required": False})
 
         def redirecting(request, **arguments):
             try:
                 return view(request, **arguments)
-            except LookupError:
+            except OperationalError:
                 return JsonResponse({})
 
         site.add(redirecting)
@@ -870,6 +891,31 @@ class TestSessions:
         assert site.send().status_code == 403
         assert (records(), SessionStore().exists(stolen)) == (0, False)
 
+    def test_the_cookie_is_still_valid_if_a_login_ends_in_503(self, site, settings, mode):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def log_in(call):
+            call.django_request.session.cycle_key()
+            return Reply(503)
+
+        site.add(function(Handling(log_in, answers()), {"mode": mode}))
+        assert [site.send().status_code for _ in range(2)] == [503, 201]
+
+    def test_one_that_the_authentication_has_found_is_not_taken_for_a_new_one(self, site):
+        session = SessionStore()
+        session.create()
+
+        def find_session(view, request):
+            request._request.session = SessionStore(session.session_key)
+
+        def revoke(call):
+            session.delete()
+            return Reply(200)
+
+        site.add(viewset(Handling(revoke), {}, check_permissions=find_session))
+        assert site.send().status_code == 200
+        assert not Session.objects.exists()
+
     def test_one_that_is_undone_with_its_request_does_not_replace_the_refusal(self, site, settings, in_atomic_requests):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         in_atomic_requests()
@@ -1068,3 +1114,15 @@ def test_the_first_database_commits_first_as_with_atomic_requests(site, other, i
         assert site.send(None, to=to).status_code == 200
         assert committed == ["default", other], to
         committed.clear()
+
+
+def test_a_method_that_a_url_leads_to_uses_the_transaction_of_django(site, in_atomic_requests):
+    class Shop:
+        @method_decorator(idempotent_view(endpoint="pay"))
+        def pay(self, request):
+            return JsonResponse({"row": effect().pk})
+
+    in_atomic_requests()
+    site.add(Shop().pay)
+    first = site.send()
+    assert_replays(site.send(), first)
