@@ -29,7 +29,7 @@ from .storage.connecting import drop_if_broken
 try:
     from celery import Task, shared_task
     from celery.contrib.django.task import DjangoTask
-    from celery.exceptions import Reject
+    from celery.exceptions import Reject, Retry
     from celery.signals import worker_process_shutdown
 except ImportError as error:
     raise ImportError('django_idempotency.tasks needs Celery, which the extra "celery" installs.') from error
@@ -78,6 +78,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         except IdempotencyError as error:
             if error.retry_after is None:
                 raise
+            if sent := _find_retry(error):
+                raise sent from None  # With a second message, they would double in each round.
             # The task has only waited. With max_retries=3, it would fail if the database is down for three seconds.
             self.request.retries -= 1
             raise self._retry(exc=error, countdown=error.retry_after) from error
@@ -112,6 +114,13 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         except Reject as error:
             # The broker took no new message, and Celery would drop this one. The work may depend on it alone.
             raise Reject(error.reason, requeue=True) from error
+
+
+def _find_retry(error: BaseException | None) -> BaseException | None:
+    """Return what ``retry()`` has raised, if an operation has ended in ``error`` because of that."""
+    while error is not None and not isinstance(error, Retry):
+        error = error.__cause__
+    return error
 
 
 _WAITED = "idempotency_waited"

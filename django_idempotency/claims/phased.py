@@ -11,6 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
 from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
+from ..core.operations import registry
 from ..core.outcome_rules import Decision
 from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
@@ -23,6 +24,8 @@ from .claim import HandlerResult
 from .leased import CommittedClaim
 
 logger = logging.getLogger("django_idempotency")
+
+_BETWEEN_SWEEPS = 60.0  # seconds, by default
 
 
 class PhasedClaim(CommittedClaim):
@@ -39,6 +42,9 @@ class PhasedClaim(CommittedClaim):
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
+
+    has_run = False
+    """Whether this attempt has reached the operation."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -136,7 +142,16 @@ class PhasedClaim(CommittedClaim):
             end_lease = not needs_review and record.progress is not None and record.progress.open_call is None
             self.hold(describe(cause), sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=traceback)
             lease_left = 0.0 if end_lease else record.lease_left or 0.0
-            raise OutcomeUnknown(retry_after=max(1.0, lease_left)) from error
+            raise OutcomeUnknown(retry_after=max(1.0, lease_left + self._time_for_sweeper())) from error
+
+    def _time_for_sweeper(self) -> float:
+        """Return the seconds that the client must leave to a sweeper after the lease.
+
+        A view may refuse each retry before the operation, such as because its first phase has closed the order. Each
+        retry begins a new lease, so the claim would never become stale.
+        """
+        definition = registry.get(self.progress.operation) if self.progress and not self.has_run else None
+        return definition.stale_after.total_seconds() + _BETWEEN_SWEEPS if definition else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
         """Release the key, or return the record if an operation has begun under it.

@@ -30,6 +30,7 @@ def run(
         raise MisusedOperation(
             f"{definition.name!r} was called under a key whose operation has finished: one key, one effect."
         )
+    claim.has_run = True
     progress = claim.progress
     if progress is None:
         progress = Progress(definition.name, as_document(dict(parameters), "parameters"))

@@ -112,6 +112,7 @@ def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
     report(RequestOutcome.SWEEP, alias, using=alias)
     lease, stale_after = current().LEASE.total_seconds(), current().STALE_AFTER.total_seconds()
     for _ in range(limit):
+        _drop_failed_connections()
         token = uuid4()
         try:
             record = store.take_stale(token, lease=lease, stale_after=stale_after)
@@ -126,6 +127,13 @@ def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
             yield from _hold_unread(store, token, error)
         else:
             yield swept
+
+
+def _drop_failed_connections() -> None:
+    """An operation may use any database, and a sweeper has no requests after which Django would reconnect."""
+    for connection in connections.all(initialized_only=True):
+        if connection.errors_occurred:
+            drop_if_broken(connection)
 
 
 def _require_unlocked(alias: str) -> None:

@@ -6,6 +6,7 @@ import importlib
 import sys
 import time
 from datetime import datetime, timedelta, timezone
+from queue import Empty
 from unittest.mock import Mock
 from uuid import uuid4
 
@@ -81,6 +82,23 @@ class TestDelivery:
         declared = operation("tests.charge")(lambda op, *, order: op.finish(lambda: {"order": order}))
         worker.declare(declared, "charge").delay(order=7)
         assert worker.work() == {"order": 7}
+
+    @pytest.mark.usefixtures("no_operations")
+    @pytest.mark.parametrize("step", ["phase", "call"])
+    def test_an_operation_that_retries_its_task_sends_one_message(self, worker, step):
+        """The rest of a chain would run once for each."""
+
+        def poll(op, *, order):
+            op.phase("start", lambda: None)
+            getattr(op, step)("ask", lambda *key: task.retry(countdown=1))
+
+        task = worker.declare(operation("tests.poll")(poll), f"poll_{step}")
+        task.delay(order=7)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().headers["retries"] == 1
+        with pytest.raises(Empty):
+            worker.next()
 
     @pytest.mark.usefixtures("no_operations")
     def test_an_operation_that_ends_in_a_refusal_fails_its_task(self, worker):

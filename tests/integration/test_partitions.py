@@ -571,3 +571,16 @@ def test_a_partition_that_nobody_finds_though_it_was_made_is_an_outage(lab, sett
     monkeypatch.setattr(coverage, "make_in_emergency", lambda *_, **__: None)
     with pytest.raises(StoreUnavailable, match="no partition"):
         execution.finish(HandlerResult(201, lambda: CREATED))
+
+
+def test_a_request_does_not_wait_for_an_old_partition_that_a_pruner_has_locked(lab):
+    here, other = lab.session(), lab.session()
+    make_ahead(here)
+    coverage._reaches.clear()  # as in a fresh process
+    lab.do(
+        "CREATE TABLE old PARTITION OF idempotency_key_sealed FOR VALUES FROM ('2020-01-01') TO ('2020-01-02')",
+        "BEGIN",
+        "LOCK TABLE old",
+        alias=other,
+    )
+    assert is_covered(here, DAY)

@@ -7,6 +7,7 @@ from datetime import date, timedelta
 from unittest.mock import patch
 
 import pytest
+from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, connections, transaction
 from django.http import StreamingHttpResponse
@@ -20,11 +21,11 @@ from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode
 from django_idempotency.claims.claim import current_claim
 from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.operations import Declined, MisusedOperation, NotStorable, derive_key, operation
+from django_idempotency.operations import Declined, Happened, MisusedOperation, NotStorable, derive_key, operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
-from tests.support.workshops import run_once
+from tests.support.workshops import break_connection, run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .ways import Reply, every_framework, function, viewset
@@ -637,3 +638,29 @@ def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pa
     put_up(site, viewset, handler)
     first = site.send()
     assert (first.status_code, first.json()["amount"]) == (201, 1)
+
+
+def test_a_client_whose_retry_does_not_reach_the_operation_leaves_time_to_a_sweeper(site, pay, outside):
+    """As if the view looked for an open order, which the first phase has closed."""
+    outside.answers.append(TimeoutError())
+    site.add(function(Handling(three_lines(pay), lambda call: Reply(404)), {"mode": IdempotencyMode.PHASED}))
+    assert int(site.send()["Retry-After"]) <= 30
+    lapse()
+    until_last_sweep = timedelta(seconds=int(site.send()["Retry-After"]) - 59)
+    IdempotencyKey.objects.update(lease_expires_at=IdempotencyKey.objects.get().lease_expires_at - until_last_sweep)
+    assert [each.outcome for each in sweeping.sweep("default", limit=1)] == [SweepOutcome.FINISHED]
+    assert site.send().status_code == 201
+
+
+def test_a_sweeper_connects_again_to_another_database_that_an_operation_reads(site, outside, other):
+    def look_up(record):
+        return Happened({"users": User.objects.using(other).count()})
+
+    outside.answers += [TimeoutError(), TimeoutError()]
+    put_up(site, function, three_lines(payment(outside, resolver=look_up)))
+    assert [site.send(key).status_code for key in ("one", "two")] == [503, 503]
+    lapse()
+    connections[other].ensure_connection()
+    break_connection(other)
+    swept = [each.outcome for each in sweeping.sweep("default", limit=2)]
+    assert swept == [SweepOutcome.POSTPONED, SweepOutcome.FINISHED]

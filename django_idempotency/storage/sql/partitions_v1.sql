@@ -17,11 +17,9 @@ SELECT
     replace(bounds[2], 'MAXVALUE', 'infinity')::timestamptz
 FROM pg_inherits AS i
 JOIN pg_class AS c ON c.oid = i.inhrelid
--- Null for a partition that somebody has dropped since this query began. OFFSET 0 keeps the planner from calling
--- pg_get_expr() twice, which could give two answers.
-CROSS JOIN LATERAL (SELECT pg_get_expr(c.relpartbound, c.oid) OFFSET 0) AS bound (expression)
+-- With the oid of the partition instead of 0, this would wait for its lock, and a request would wait for a pruner.
 LEFT JOIN LATERAL regexp_match(
-    bound.expression, '^FOR VALUES FROM [(]''?([^'']+)''?[)] TO [(]''?([^'']+)''?[)]$'
+    pg_get_expr(c.relpartbound, 0), '^FOR VALUES FROM [(]''?([^'']+)''?[)] TO [(]''?([^'']+)''?[)]$'
 ) AS bounds ON true
-WHERE i.inhparent = p_parent AND bound.expression IS NOT NULL
+WHERE i.inhparent = p_parent
 $$;
