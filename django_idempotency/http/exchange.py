@@ -10,8 +10,9 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
+from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure, transaction
-from django.http import HttpRequest, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.translation import get_language
 
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 logger = logging.getLogger("django_idempotency")
+
+_REFUSALS_OF_DJANGO = (BadRequest, Http404, PermissionDenied, SuspiciousOperation)
 
 
 @dataclass
@@ -135,6 +138,9 @@ class Exchange:
                 raise
             self.is_in_charge = True
             raise report_outage(error) from error
+        except IdempotencyError as error:  # The authentication may call a function under once.
+            self.is_in_charge = self.is_in_charge or (_has_failed(error) and has_unclaimed_key())
+            raise
 
     @contextmanager
     def functions_told_apart(self) -> Iterator[None]:
@@ -242,7 +248,7 @@ class Exchange:
             lambda: discard(final),
             may_have_saved=final.status_code < 400,
         )
-        with self._session.kept():
+        with self._session.kept(has_failed=final.status_code >= 500):
             of_operation = claimed.finish(result)
         if final.status_code < 500:
             self._session.save_before_hang_up()
@@ -274,7 +280,7 @@ class Exchange:
         if claimed is None:
             self._transactions.roll_back()
         else:
-            with self._session.kept():
+            with self._session.kept(has_failed=not isinstance(error, _REFUSALS_OF_DJANGO)):
                 claimed.abandon(error)
 
     def _report_unprotected(self, alias: str | None = None) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from django.db import transaction
 from django.urls import URLPattern, URLResolver, get_resolver
+from django.utils.decorators import method_decorator
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
@@ -136,13 +137,27 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 def has_unknown_decorator(handler: Any) -> bool:
     """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
-    wrappers = (layer for layer in layers_of(handler) if own_attribute(layer, "__wrapped__"))
-    # Not their __module__, which functools.wraps copies from the handler.
-    return any(not getattr(each, "__globals__", {}).get("__name__", "").startswith(_HARMLESS) for each in wrappers)
+    for layer in layers_of(handler):
+        if isinstance(layer, FunctionType) and len([*layers_of(layer)]) > 1:
+            # Not its __module__, which functools.wraps copies from the handler.
+            modules = [layer.__globals__.get("__name__", "")]
+            if modules == [method_decorator.__module__] and "decorators" in layer.__code__.co_freevars:
+                modules = [getattr(each, "__module__", "") for each in getclosurevars(layer).nonlocals["decorators"]]
+            if not all(module.startswith(_HARMLESS) for module in modules):
+                return True
+    return False
 
 
-_HARMLESS = ("contextlib", "django.views.", "django_idempotency.", "drf_spectacular.", "ninja.", "rest_framework.")
-"""The decorators of these modules check no access. That of ``contextlib`` is ``atomic()``."""
+_HARMLESS = (
+    "contextlib",  # atomic()
+    "django.db.",
+    "django.views.",
+    "django_idempotency.",
+    "drf_spectacular.",
+    "ninja.",
+    "rest_framework.",
+)
+"""The decorators of these modules check no access."""
 
 
 def _find_callbacks(resolver: Any, prefix: str = "", *, in_admin: bool = False) -> Iterator[tuple[Any, str, bool]]:

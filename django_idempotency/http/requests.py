@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 import time
@@ -9,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from functools import cache, singledispatch
+from types import SimpleNamespace
 from typing import Any, TypeAlias, cast
 from urllib.parse import parse_qsl, urlencode
 
@@ -252,19 +254,32 @@ def _(translated: Promise) -> str:
 
 @_as_text.register
 def _(mapping: Mapping) -> str:  # type: ignore[type-arg]
-    return _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
+    return _as_json(mapping) or _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
 
 
 @_as_text.register(list)
 @_as_text.register(tuple)
 def _(values: Iterable[Any]) -> str:
-    return _join(map(_as_text, values))
+    return _as_json(values) or _join(map(_as_text, values))
 
 
 @_as_text.register(set)
 @_as_text.register(frozenset)
 def _(values: Iterable[Any]) -> str:
     return _join(sorted(map(_as_text, values)))
+
+
+@_as_text.register
+def _(namespace: SimpleNamespace) -> str:
+    return _as_text(vars(namespace))
+
+
+def _as_json(value: Any) -> str | None:
+    """Return plain data as text, or None. A decorator may pass a parsed body, which is too large to walk in Python."""
+    try:
+        return json.dumps(value, sort_keys=True)
+    except TypeError:
+        return None
 
 
 def _join(texts: Iterable[str]) -> str:

@@ -35,23 +35,27 @@ class SessionKeeper:
         self._first, self._first_key = self._session, getattr(self._session, "session_key", None)
 
     @contextmanager
-    def kept(self) -> Iterator[None]:
+    def kept(self, *, has_failed: bool) -> Iterator[None]:
         """Repeat what ``login()`` or ``logout()`` has done to the rows of sessions, if this block rolls that back.
 
         If the row of a new session is missing, SessionMiddleware refuses the request, because it concludes that the
         user has logged out meanwhile. If the row of the old one is back, its cookie is valid again.
+
+        :param has_failed: the response is a server error. It has no new cookie, so a retry needs the old session.
         """
         try:
             yield
+        except BaseException:
+            has_failed = True
+            raise
         finally:
             session = self._first
             if isinstance(session, SessionStore) and session.session_key != self._first_key:
                 # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
                 with suppress(DatabaseFailure, CreateError):
-                    # After a login the old row stays, because the client gets no new cookie with a 503.
-                    if session.session_key is None:
+                    if self._first_key is not None and (session.is_empty() or not has_failed):
                         session.delete(self._first_key)
-                    elif _has_lost_row(session):
+                    if _has_lost_row(session):
                         session.save(must_create=True)
 
     def save_with_effect(self) -> None:

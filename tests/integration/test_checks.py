@@ -1316,10 +1316,13 @@ def test_a_decorator_that_may_be_all_the_access_control_of_a_view(of_views):
     def webhook(decorator, permission):
         class Webhook(IdempotencyMixin, APIView):
             permission_classes = (permission,)
-            post = decorator(idempotent(scope=by_header)(lambda view, request: Response()))
+            idempotency_policy = IdempotencyPolicy(scope=by_header)
+            post = decorator(lambda view, request: Response())
 
         return Webhook.as_view()
 
-    assert ids(of_views(webhook(method_decorator(polite), AllowAny))) == {"W045"}
+    for unknown in (bare, method_decorator(polite)):
+        assert ids(of_views(webhook(unknown, AllowAny))) == {"W045"}
     assert not of_views(webhook(polite, IsAuthenticated))
-    assert not of_views(webhook(transaction.atomic, AllowAny))
+    for harmless in (idempotent, transaction.atomic, method_decorator([csrf_exempt, transaction.atomic])):
+        assert not of_views(webhook(harmless, AllowAny))

@@ -8,7 +8,8 @@ from functools import partial
 from unittest.mock import Mock
 
 import pytest
-from django.contrib.auth import logout
+from django.contrib.auth import login, logout
+from django.contrib.auth.models import User
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.contrib.sessions.models import Session
@@ -198,6 +199,10 @@ class TestInFrontOfTheView:
         site.add(counting)
         assert site.send(key).status_code in (400, 403)
         assert [each.memo for each in Transfer.objects.all()] == ["wrong PIN"]
+
+    def test_a_function_that_is_busy_in_a_permission_lets_the_client_retry(self, site):
+        site.add(viewset(Handling(answers()), {}, check_permissions=Mock(side_effect=InProgress)))
+        assert problem(site.send()) == "in-progress"
 
     def test_its_hooks_run_though_the_key_is_released(self, site, in_atomic_requests):
         """Also if it has sent no statement, so that the transaction looks unused."""
@@ -878,24 +883,27 @@ class TestSessions:
             assert (response.status_code, response.headers["Content-Type"]) == (status, "application/json")
             assert site.client("ann").session.exists(response.cookies["sessionid"].value)
 
-    def test_a_logout_survives_a_release(self, site, settings, mode):
+    @pytest.mark.parametrize(("status", "becomes_guest"), [(403, True), (503, False)])
+    def test_a_logout_survives_a_release(self, site, settings, status, becomes_guest):
         """As after the third wrong PIN. A thief would keep the cookie, and try on."""
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
         def lock_out(call):
             logout(call.django_request)
-            return Reply(403)
+            if becomes_guest:
+                call.django_request.session.create()
+            return Reply(status)
 
-        site.add(function(Handling(lock_out), {"mode": mode}))
+        site.add(function(Handling(lock_out), {}))
         stolen = site.client("ann").session.session_key
-        assert site.send().status_code == 403
+        assert site.send().status_code == status
         assert (records(), SessionStore().exists(stolen)) == (0, False)
 
     def test_the_cookie_is_still_valid_if_a_login_ends_in_503(self, site, settings, mode):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
         def log_in(call):
-            call.django_request.session.cycle_key()
+            login(call.django_request, User.objects.create(username="bob"))
             return Reply(503)
 
         site.add(function(Handling(log_in, answers()), {"mode": mode}))

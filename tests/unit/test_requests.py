@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 from dataclasses import make_dataclass
+from decimal import Decimal
 from functools import partial
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -142,12 +144,17 @@ def test_parameters_that_choose_a_representation_are_left_out(query, names, left
 
 def test_the_text_of_an_argument_does_not_double_with_each_level():
     """A decorator may pass the parsed body, whose depth the client has chosen."""
-    assert len(arguments_as_text({"body": json.loads("[" * 20 + "1" + "]" * 20)})["body"]) < 200
+    assert len(arguments_as_text({"body": json.loads("[" * 20 + "1" + "]" * 20, parse_int=Decimal)})["body"]) < 200
 
 
-def test_a_text_of_the_client_in_a_dataclass_is_no_memory_address():
-    ticket = make_dataclass("Ticket", ["text"])
-    one, other = (arguments_as_text({"ticket": ticket(f"crash at 0x{number}")}) for number in range(2))
+def test_a_parsed_body_may_be_as_deep_as_the_view_takes_it():
+    body = "[" * 600 + "]" * 600
+    assert arguments_as_text({"body": json.loads(body)}) == {"body": body}
+
+
+@each("ticket", [make_dataclass("Ticket", ["text"]), SimpleNamespace])
+def test_a_text_of_the_client_in_an_object_is_no_memory_address(ticket):
+    one, other = (arguments_as_text({"ticket": ticket(text=f"crash at 0x{number}")}) for number in range(2))
     assert one != other
 
 
