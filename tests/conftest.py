@@ -122,6 +122,16 @@ def own_language() -> Iterator[None]:
     translation.deactivate()
 
 
+@pytest.fixture(autouse=True)
+def own_leases() -> Iterator[None]:
+    """A lease that a test leaves behind would be renewed, and its errors logged, during later tests."""
+    from django_idempotency.claims import renewal
+
+    yield
+    for left in renewal._renewer._renewals.copy():
+        left.stop()
+
+
 @pytest.fixture
 def no_operations() -> Iterator[None]:
     """Only the operations that the test declares."""
