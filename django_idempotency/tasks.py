@@ -78,8 +78,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         except IdempotencyError as error:
             if error.retry_after is None:
                 raise
-            if sent := _find_retry(error):
-                raise sent from None  # With a second message, they would double in each round.
+            if sent := self.request.get(_SENT):
+                raise sent from None  # An operation has called retry(). A second message would double them each round.
             # The task has only waited. With max_retries=3, it would fail if the database is down for three seconds.
             self.request.retries -= 1
             raise self._retry(exc=error, countdown=error.retry_after) from error
@@ -111,17 +111,17 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             headers[_WAITED] = waited + (options.get("countdown", self.default_retry_delay) or 1.0)
         try:
             return super().retry(*args, exc=exc, headers=headers, **options)
+        except Retry as sent:
+            if not self.request.called_directly:
+                setattr(self.request, _SENT, sent)
+            raise
         except Reject as error:
             # The broker took no new message, and Celery would drop this one. The work may depend on it alone.
             raise Reject(error.reason, requeue=True) from error
 
 
-def _find_retry(error: BaseException | None) -> BaseException | None:
-    """Return what ``retry()`` has raised, if an operation has ended in ``error`` because of that."""
-    while error is not None and not isinstance(error, Retry):
-        error = error.__cause__
-    return error
-
+_SENT = "idempotency_retry"
+"""The attribute of a task's request with what ``retry()`` has raised after it sent a message."""
 
 _WAITED = "idempotency_waited"
 """The message header with the sum of the pauses so far, in seconds. While the queue stands still, nothing is tried."""

@@ -137,15 +137,19 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 def has_unknown_decorator(handler: Any) -> bool:
     """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
-    for layer in layers_of(handler):
-        if isinstance(layer, FunctionType) and len([*layers_of(layer)]) > 1:
-            # Not its __module__, which functools.wraps copies from the handler.
-            modules = [layer.__globals__.get("__name__", "")]
-            if modules == [method_decorator.__module__] and "decorators" in layer.__code__.co_freevars:
-                modules = [getattr(each, "__module__", "") for each in getclosurevars(layer).nonlocals["decorators"]]
-            if not all(module.startswith(_HARMLESS) for module in modules):
-                return True
-    return False
+    return any(not module.startswith(_HARMLESS) for layer in layers_of(handler) for module in _find_decorators(layer))
+
+
+def _find_decorators(layer: Any) -> list[str]:
+    """Return the modules of the decorators that have made a layer. Its ``__module__`` is a copy of the handler's."""
+    if len([*layers_of(layer)]) == 1:
+        return []
+    if not isinstance(layer, FunctionType):
+        return [type(layer).__module__]
+    module = layer.__globals__.get("__name__", "")
+    if module == method_decorator.__module__ and "decorators" in layer.__code__.co_freevars:
+        return [getattr(each, "__module__", "") for each in getclosurevars(layer).nonlocals["decorators"]]
+    return [module]
 
 
 _HARMLESS = (

@@ -208,7 +208,14 @@ def _remove_language(path: str, urlconf: Any) -> str:
 
 
 def arguments_as_text(kwargs: Mapping[str, Any], skip: Collection[str | None] = ()) -> dict[str, str]:
-    return {name: _as_text(value) for name, value in kwargs.items() if name not in skip and value is not None}
+    return {name: _write_argument(value) for name, value in kwargs.items() if name not in skip and value is not None}
+
+
+def _write_argument(value: Any) -> str:
+    if isinstance(value, dict | list):  # A decorator may pass a parsed body, which is slow to walk in Python.
+        with suppress(TypeError):
+            return json.dumps(value, sort_keys=True)
+    return _as_text(value)
 
 
 @singledispatch
@@ -254,13 +261,13 @@ def _(translated: Promise) -> str:
 
 @_as_text.register
 def _(mapping: Mapping) -> str:  # type: ignore[type-arg]
-    return _as_json(mapping) or _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
+    return _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
 
 
 @_as_text.register(list)
 @_as_text.register(tuple)
 def _(values: Iterable[Any]) -> str:
-    return _as_json(values) or _join(map(_as_text, values))
+    return _join(map(_as_text, values))
 
 
 @_as_text.register(set)
@@ -272,14 +279,6 @@ def _(values: Iterable[Any]) -> str:
 @_as_text.register
 def _(namespace: SimpleNamespace) -> str:
     return _as_text(vars(namespace))
-
-
-def _as_json(value: Any) -> str | None:
-    """Return plain data as text, or None. A decorator may pass a parsed body, which is too large to walk in Python."""
-    try:
-        return json.dumps(value, sort_keys=True)
-    except TypeError:
-        return None
 
 
 def _join(texts: Iterable[str]) -> str:

@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from django.conf import settings
+from django.contrib.auth import SESSION_KEY
 from django.contrib.sessions.backends.base import CreateError, SessionBase
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
@@ -41,7 +42,8 @@ class SessionKeeper:
         If the row of a new session is missing, SessionMiddleware refuses the request, because it concludes that the
         user has logged out meanwhile. If the row of the old one is back, its cookie is valid again.
 
-        :param has_failed: the response is a server error. It has no new cookie, so a retry needs the old session.
+        :param has_failed: the response is a server error. It has no new cookie, so the retry of a login needs the old
+            session.
         """
         try:
             yield
@@ -53,7 +55,7 @@ class SessionKeeper:
             if isinstance(session, SessionStore) and session.session_key != self._first_key:
                 # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
                 with suppress(DatabaseFailure, CreateError):
-                    if self._first_key is not None and (session.is_empty() or not has_failed):
+                    if self._first_key is not None and not (has_failed and SESSION_KEY in session):
                         session.delete(self._first_key)
                     if _has_lost_row(session):
                         session.save(must_create=True)

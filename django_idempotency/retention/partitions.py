@@ -29,7 +29,8 @@ _LOCK_TIMEOUT = "2s"
 _INTERVALS = """
 SELECT extract(epoch FROM clock_timestamp()), extract(epoch FROM p.lower_bound), extract(epoch FROM p.upper_bound)
 FROM (SELECT) AS one_row
-LEFT JOIN idempotency_partitions_v1(%s::regclass) AS p ON p.lower_bound IS NOT NULL AND (%s OR NOT p.pending)
+LEFT JOIN idempotency_partitions_v1(%s::regclass, p_wait => false) AS p
+    ON p.lower_bound IS NOT NULL AND (%s OR NOT p.pending)
 ORDER BY 2
 """
 

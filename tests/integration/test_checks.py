@@ -1321,7 +1321,7 @@ def test_a_decorator_that_may_be_all_the_access_control_of_a_view(of_views):
 
         return Webhook.as_view()
 
-    for unknown in (bare, method_decorator(polite)):
+    for unknown in (bare, Holder, method_decorator(polite)):
         assert ids(of_views(webhook(unknown, AllowAny))) == {"W045"}
     assert not of_views(webhook(polite, IsAuthenticated))
     for harmless in (idempotent, transaction.atomic, method_decorator([csrf_exempt, transaction.atomic])):

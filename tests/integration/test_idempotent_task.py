@@ -101,6 +101,14 @@ class TestDelivery:
             worker.next()
 
     @pytest.mark.usefixtures("no_operations")
+    def test_the_retry_of_another_task_that_it_calls_as_a_function_is_not_its_own(self, worker):
+        declared = operation("tests.calling")(lambda op, *, order: op.call("ask", raising(Retry())))
+        worker.declare(declared, "calling").delay(order=7)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().payload[1] == {"order": 7}
+
+    @pytest.mark.usefixtures("no_operations")
     def test_an_operation_that_ends_in_a_refusal_fails_its_task(self, worker):
         """The next task of a chain would ship the order."""
         declared = operation("tests.refused")(lambda op, *, order: op.finish(lambda: {"order": order}, status=402))

@@ -444,6 +444,15 @@ def test_a_partition_that_is_dropped_while_it_is_looked_at_is_not_taken_for_a_st
 
 
 @pytest.mark.full
+def test_the_bounds_of_a_partition_are_written_out_once(lab):
+    """Written again, they could be gone in between: it would be taken for one with other bounds, and be kept."""
+    query = lab.ask("SELECT prosrc FROM pg_proc WHERE oid = 'idempotency_partitions_v1'::regproc")
+    query = query.replace("p_parent", "'idempotency_key_sealed'::regclass").replace("p_wait", "true")
+    plan = "\n".join(line for (line,) in lab.rows(f"EXPLAIN VERBOSE {query}"))
+    assert plan.count("pg_get_expr(") == 1, plan
+
+
+@pytest.mark.full
 def test_a_pooler_is_noticed_and_nothing_is_set_for_its_sessions(lab, monkeypatch):
     with own_connection(lab.aliases[0]) as connection:
         connection.ensure_connection()

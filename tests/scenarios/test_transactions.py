@@ -890,6 +890,7 @@ class TestSessions:
 
         def lock_out(call):
             logout(call.django_request)
+            call.django_request.session["language"] = "de"
             if becomes_guest:
                 call.django_request.session.create()
             return Reply(status)

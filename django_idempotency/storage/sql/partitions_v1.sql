@@ -1,7 +1,11 @@
 -- The partitions of a table, with their bounds. A default partition has none, and an open end is given as a time that no
 -- record reaches. The catalog keeps bounds as text, whose form depends on DateStyle. The settings of the function change
 -- nothing for the transaction that calls it.
-CREATE OR REPLACE FUNCTION idempotency_partitions_v1(p_parent regclass) RETURNS TABLE (
+CREATE OR REPLACE FUNCTION idempotency_partitions_v1(
+    p_parent regclass,
+    -- Wait up to two seconds for a locked partition, as reading its size would without a limit. A request must not.
+    p_wait boolean DEFAULT true
+) RETURNS TABLE (
     partition oid,
     pending boolean,  -- it is being detached and takes no rows any more
     lower_bound timestamptz,
@@ -17,9 +21,13 @@ SELECT
     replace(bounds[2], 'MAXVALUE', 'infinity')::timestamptz
 FROM pg_inherits AS i
 JOIN pg_class AS c ON c.oid = i.inhrelid
--- With the oid of the partition instead of 0, this would wait for its lock, and a request would wait for a pruner.
+-- Null for a partition that somebody has dropped since this query began. OFFSET 0 keeps the planner from calling
+-- pg_get_expr() twice, which could give two answers.
+CROSS JOIN LATERAL (
+    SELECT pg_get_expr(c.relpartbound, CASE WHEN p_wait THEN c.oid ELSE 0 END) OFFSET 0
+) AS bound (expression)
 LEFT JOIN LATERAL regexp_match(
-    pg_get_expr(c.relpartbound, 0), '^FOR VALUES FROM [(]''?([^'']+)''?[)] TO [(]''?([^'']+)''?[)]$'
+    bound.expression, '^FOR VALUES FROM [(]''?([^'']+)''?[)] TO [(]''?([^'']+)''?[)]$'
 ) AS bounds ON true
-WHERE i.inhparent = p_parent
+WHERE i.inhparent = p_parent AND bound.expression IS NOT NULL
 $$;
