@@ -25,7 +25,7 @@ from django_idempotency.operations import Declined, Happened, MisusedOperation, 
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
-from tests.support.workshops import break_connection, run_once
+from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .ways import Reply, every_framework, function, viewset
@@ -660,7 +660,9 @@ def test_a_sweeper_connects_again_to_another_database_that_an_operation_reads(si
     put_up(site, function, three_lines(payment(outside, resolver=look_up)))
     assert [site.send(key).status_code for key in ("one", "two")] == [503, 503]
     lapse()
-    connections[other].ensure_connection()
-    break_connection(other)
+    end = {"postgresql": "SELECT pg_terminate_backend(pg_backend_pid())", "mysql": "KILL CONNECTION_ID()"}
+    with pytest.raises(OperationalError), connections[other].cursor() as cursor:
+        cursor.execute(end[connections[other].vendor])
+    connections[other].errors_occurred = False  # After an idle time-out, Django knows nothing of it.
     swept = [each.outcome for each in sweeping.sweep("default", limit=2)]
     assert swept == [SweepOutcome.POSTPONED, SweepOutcome.FINISHED]
