@@ -83,7 +83,7 @@ def deadlock(lab, alias):
         def waits():
             return lab.ask(WAITING, "%/* rival */%", alias=observer)
 
-        eventually(waits, "the rival waits", pause=0.12)
+        eventually(waits, "the rival waits", pause=0.15)
         with pytest.raises(OperationalError) as caught:
             lab.do("UPDATE account SET n = n + 1 WHERE id = 2", alias=alias)
         other.result(30)

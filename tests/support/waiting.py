@@ -14,13 +14,14 @@ Found = TypeVar("Found")
 def eventually(look: Callable[[], Found | None], what: str, *, within: float = 20.0, pause: float = 0.005) -> Found:
     """Look until there is something to see, and return it.
 
-    :param pause: between two looks. InnoDB shows its transactions anew only to those that wait for 0.1 s.
+    :param pause: between two looks. InnoDB shows its transactions anew only if nobody has looked for 0.1 s.
     :raises AssertionError: there is nothing until the deadline.
     """
     deadline = time.monotonic() + within
     while not (seen := look()):
         assert time.monotonic() < deadline, f"{what}: not within {within:g} s"
-        time.sleep(pause)
+        # All workers look at the same moments. If they took turns, InnoDB would never get its pause.
+        time.sleep(pause - time.time() % pause)
     return seen
 
 
@@ -64,5 +65,5 @@ def until_waiting(count: int = 1, *, containing: str = "idempotency_claim") -> l
     return eventually(
         lambda: pids if len(pids := waiting_sessions(containing)) >= count else None,
         f"{count} session(s) wait for a lock in {containing!r}",
-        pause=0.12 if connection.vendor == "mysql" else 0.005,
+        pause=0.15 if connection.vendor == "mysql" else 0.005,
     )
