@@ -49,9 +49,8 @@ def pack_response(response: RecordedResponse, policy: ResolvedPolicy) -> Recorde
     """Return the response with its body as ``policy`` stores it."""
     try:
         return replace(response, body=policy.stored_body(response.body or b""))
-    except Exception as error:  # of the codec
-        without_arguments(error)
-        raise
+    except Exception as error:  # noqa: BLE001 - that of the codec, raised again
+        raise without_arguments(error) from None
 
 
 class Declined(Exception):
