@@ -220,7 +220,8 @@ class Exchange:
         :raises IdempotencyError: ``response`` must not be sent. Send this error instead.
         """
         if self._claim is None:
-            self._report_unprotected(find_last_commit())
+            if self._unprotected is not None:
+                self._report_unprotected(find_last_commit())
             return response
         hit_failpoint("after_effect")
         self._claim.before_rendering()

@@ -3,7 +3,7 @@
 -- nothing for the transaction that calls it.
 CREATE OR REPLACE FUNCTION idempotency_partitions_v1(
     p_parent regclass,
-    -- Wait up to two seconds for a locked partition, as reading its size would without a limit. A request must not.
+    -- Wait two seconds for a locked partition, then fail. Otherwise, a caller that reads its size would wait for ever.
     p_wait boolean DEFAULT true
 ) RETURNS TABLE (
     partition oid,
