@@ -110,7 +110,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 ) from exc
             headers[_WAITED] = waited + (options.get("countdown", self.default_retry_delay) or 1.0)
         try:
-            return super().retry(*args, exc=exc, headers=headers, **options)
+            unraised = super().retry(*args, exc=exc, headers=headers, **options)
         except Retry as sent:
             if not self.request.called_directly:
                 setattr(self.request, _SENT, sent)
@@ -118,10 +118,12 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         except Reject as error:
             # The broker took no new message, and Celery would drop this one. The work may depend on it alone.
             raise Reject(error.reason, requeue=True) from error
+        setattr(self.request, _SENT, unraised)  # with throw=False
+        return unraised
 
 
 _SENT = "idempotency_retry"
-"""The attribute of a task's request with what ``retry()`` has raised after it sent a message."""
+"""The attribute of a task's request with the ``Retry`` of the message that ``retry()`` has sent."""
 
 _WAITED = "idempotency_waited"
 """The message header with the sum of the pauses so far, in seconds. While the queue stands still, nothing is tried."""

@@ -84,15 +84,18 @@ class TestDelivery:
         assert worker.work() == {"order": 7}
 
     @pytest.mark.usefixtures("no_operations")
-    @pytest.mark.parametrize("step", ["phase", "call"])
-    def test_an_operation_that_retries_its_task_sends_one_message(self, worker, step):
+    @pytest.mark.parametrize(("step", "throw"), [("phase", True), ("call", True), ("call", False)])
+    def test_an_operation_that_retries_its_task_sends_one_message(self, worker, step, throw):
         """The rest of a chain would run once for each."""
+
+        def ask(*key):
+            raise task.retry(countdown=1, throw=throw)
 
         def poll(op, *, order):
             op.phase("start", lambda: None)
-            getattr(op, step)("ask", lambda *key: task.retry(countdown=1))
+            getattr(op, step)("ask", ask)
 
-        task = worker.declare(operation("tests.poll")(poll), f"poll_{step}")
+        task = worker.declare(operation("tests.poll")(poll), f"poll_{step}_{throw}")
         task.delay(order=7)
         with pytest.raises(Retry):
             worker.work()
