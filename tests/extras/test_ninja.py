@@ -33,6 +33,7 @@ from example_project.client import Request
 from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.scenarios.table import TABLE, answers
+from tests.scenarios.test_bodies import send_slowly_as_stranger
 from tests.scenarios.test_table import Run, possible
 from tests.support.calls import call
 from tests.support.crowds import Crowd
@@ -222,6 +223,11 @@ def test_an_exception_handler_does_not_replace_a_refusal(site):
 
     publish()
     assert problem(site.send(to="/api/pay")) == "outcome-unknown"
+
+
+def test_nothing_is_read_or_held_for_a_caller_who_is_not_let_in(site):
+    site.add(operation(Handling(answers()), {}))
+    assert send_slowly_as_stranger(site).status_code == 401
 
 
 def test_authentication_and_throttles_come_first(site):

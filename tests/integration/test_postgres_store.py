@@ -638,6 +638,21 @@ def test_leases_are_counted_by_the_servers_clock_in_any_time_zone(shared_lab, se
         assert owner.claim(rival_of(claim)).verdict is Verdict.FOUND
 
 
+def test_a_clock_that_is_wrong_by_more_than_the_retention_forgets_a_record(lab):
+    """A limit, which the documentation names."""
+    lab.do(
+        "CREATE FUNCTION clock_timestamp() RETURNS timestamptz"
+        " RETURN pg_catalog.clock_timestamp() + current_setting('tests.ahead')::interval"
+    )
+    slow, ahead, far_ahead = (
+        Keys(lab.session(server={"search_path": f"{lab.schema},pg_catalog", "tests.ahead": f"{minutes}min"}))
+        for minutes in (0, 50, 70)
+    )
+    claim = slow.sealed(new_claim(), retention=3600.0)
+    assert ahead.claim(rival_of(claim)).verdict is Verdict.FOUND
+    assert far_ahead.claim(rival_of(claim)).verdict is Verdict.CLAIMED
+
+
 # --- text ---
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import json
 import time
-from unittest.mock import Mock
+from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
@@ -21,7 +21,7 @@ from tests.support.multipart import multipart
 
 from .site import KEY, Handling, assert_replays, problem, records
 from .table import answers
-from .ways import Reply, api_class, every_framework, viewset
+from .ways import Reply, api_class, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -35,6 +35,13 @@ class Untouched(io.RawIOBase):
         raise AssertionError("somebody waits for the body")
 
 
+def send_slowly_as_stranger(site):
+    """Fail if the request waits for its body, or takes a connection."""
+    sent = {"headers": {KEY: "a-key"}, "wsgi.input": Untouched()}
+    with patch.object(connection, "ensure_connection", side_effect=AssertionError("somebody takes a connection")):
+        return site.client(None).generic("POST", "/things/", b"{}", "application/json", **sent)
+
+
 class TestWhoReadsIt:
     def test_nobody_for_a_caller_who_is_not_let_in(self, site, in_atomic_requests):
         in_atomic_requests()
@@ -43,12 +50,13 @@ class TestWhoReadsIt:
         response = site.client(None).generic("POST", "/things/", b"{}", content_type="application/json", **sent)
         assert response.status_code == 401
 
-    def test_nor_does_such_a_caller_get_a_connection(self, site, monkeypatch):
+    def test_nor_does_such_a_caller_get_a_connection(self, site):
         site.add(viewset(Handling(answers()), {}, permission_classes=[IsAuthenticated]))
-        with monkeypatch.context() as patched:
-            patched.setattr(connection, "ensure_connection", connect := Mock())
-            assert site.send(user=None).status_code == 401
-        connect.assert_not_called()
+        assert send_slowly_as_stranger(site).status_code == 401
+
+    def test_nobody_for_a_stranger_whom_a_plain_view_would_refuse_by_itself(self, site):
+        site.add(function(Handling(answers()), {}))
+        assert problem(send_slowly_as_stranger(site)) == "anonymous-scope"
 
     @every_framework
     def test_the_view_as_a_whole_whatever_it_is(self, site, way):
