@@ -33,7 +33,7 @@ CLAIM_STATES: dict[str, Any] = {
     "held": ON_SCREEN["held"],
     "stale": ON_SCREEN["stale"],
 }
-"""The titles of ``recovery.finding.claim_conditions``."""
+"""The titles of ``storage.ages.claim_conditions``."""
 
 
 class KeyPages(_ModelAdmin):

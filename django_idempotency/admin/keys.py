@@ -25,8 +25,7 @@ from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
 from ..recovery.display import ON_SCREEN
-from ..recovery.finding import claim_conditions
-from ..storage.ages import with_ages
+from ..storage.ages import claim_conditions, with_ages
 from ..storage.errors import error_class
 from ..storage.transactions import time_limit
 from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable

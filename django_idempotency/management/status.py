@@ -25,7 +25,7 @@ from ..checks.ids import short_id
 from ..conf import current
 from ..monitoring import history
 from ..monitoring.broken_clients import Sign, find_signs
-from ..monitoring.gauges import Gauges, gauges
+from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
 from ..recovery.display import format_duration
 from ..storage.connecting import drop_if_broken
 from . import reports
@@ -41,6 +41,7 @@ add_arguments = reports.add_arguments
 @dataclass
 class StatusReport(reports.DatabaseReport):
     gauges: Gauges | None = None
+    claims: Sequence[ClaimsInFlight] = ()
     last_sweep: timedelta | None = None
     faults: Sequence[CheckMessage] = ()
     signs: Sequence[Sign] = ()
@@ -48,6 +49,7 @@ class StatusReport(reports.DatabaseReport):
     def document(self) -> dict[str, Any]:
         return vars(self) | {
             "gauges": self.gauges and vars(self.gauges),
+            "claims": [vars(each) | {"oldest": each.oldest.total_seconds()} for each in self.claims],
             "last_sweep": None if self.last_sweep is None else self.last_sweep.total_seconds(),
             "faults": [{"id": fault.id, "message": fault.msg, "hint": fault.hint} for fault in self.faults],
             "signs": [vars(each) | {"observation": each.observation, "advice": each.advice} for each in self.signs],
@@ -69,7 +71,7 @@ def _inspect(report: StatusReport) -> None:
     alias = report.database
     # First, because a fault may be the reason why the rest cannot be read.
     report.faults = find_health_faults(alias)
-    report.gauges = gauges(connections[alias])
+    report.gauges, report.claims = gauges(connections[alias]), count_claims(alias)
     with suppress(history.CountsUnavailable):
         report.last_sweep = history.last_sweep(alias)
     report.signs = find_signs(alias)
@@ -102,9 +104,9 @@ def _describe(report: StatusReport) -> Iterator[str]:
 def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, str]]:
     oldest = gauges.oldest_in_flight_seconds
     yield "in flight", f"{gauges.in_flight}" + ("" if oldest is None else f", the oldest for {_format_seconds(oldest)}")
-    yield "held", str(gauges.held)
-    yield "stale", str(gauges.stale)
-    yield "needs review", str(gauges.needs_review)
+    yield "held", str(sum(each.held for each in report.claims))
+    yield "stale", str(sum(each.stale for each in report.claims))
+    yield "needs review", str(sum(each.needs_review for each in report.claims))
     if gauges.sealed_records is not None:
         yield "sealed", f"about {gauges.sealed_records}"
     if gauges.size_bytes is not None:

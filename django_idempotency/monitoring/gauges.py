@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Q
 
 from ..retention import partitions
-from ..storage.ages import claims_in_flight, is_stale, needs_review
+from ..storage.ages import claim_conditions, claims_in_flight, is_stale, needs_review
 from ..storage.transactions import time_limit
-from .history import age_of_oldest
+from .history import age_of_oldest, endpoint_of_scope
 
 
 @dataclass(frozen=True)
 class Gauges:
     """The state of one database. What it cannot tell cheaply is None.
 
-    In ATOMIC mode, no other connection can see a claim in flight. Prometheus shows the help.
+    In ATOMIC mode, no other connection can see a claim in flight. Prometheus shows the help. A held claim can also
+    count as stale or as needing review, so that one alert does not silence another.
     """
 
     in_flight: int = field(metadata={"help": "Claims in flight that other connections can see."})
@@ -66,3 +68,30 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
         size_bytes=size,
         sealed_records=sealed,
     )
+
+
+@dataclass(frozen=True)
+class ClaimsInFlight:
+    """The claims of one endpoint, for ``status`` and the dashboard. Each counts once, in the state that it shows."""
+
+    endpoint: str
+    total: int
+    oldest: timedelta
+    held: int
+    stale: int
+    needs_review: int
+
+    @property
+    def running(self) -> int:
+        return self.total - self.held - self.stale - self.needs_review
+
+
+def count_claims(alias: str) -> list[ClaimsInFlight]:
+    """Return the claims in flight by endpoint, the one with the oldest claim first."""
+    claims = claims_in_flight(alias).order_by()
+    endpoints = claims.values_list(endpoint_of_scope()).annotate(
+        total=Count("pk"),
+        oldest=age_of_oldest(),
+        **{state: Count("pk", filter=condition) for state, condition in claim_conditions().items()},
+    )
+    return sorted((ClaimsInFlight(*row) for row in endpoints), key=lambda each: each.oldest, reverse=True)

@@ -11,21 +11,14 @@ from itertools import product
 from typing import Any
 from uuid import UUID
 
-from django.db.models import Q, QuerySet
+from django.db.models import QuerySet
 from django.db.models.functions import Length
-from django.db.models.lookups import Exact
 
 from ..core.keys import record_id
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
-from ..storage.ages import claim_state, with_ages
-
-
-def claim_conditions() -> dict[str, Q]:
-    """Return the conditions of the states that claims in flight can be filtered by."""
-    states = ("held", "stale", "needs review")
-    return {state.replace(" ", "_"): Q(Exact(claim_state(), state)) for state in states}
+from ..storage.ages import with_ages
 
 
 def as_id(key: str) -> UUID | None:

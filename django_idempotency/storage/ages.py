@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.db.models import Case, DurationField, Expression, ExpressionWrapper, F, Q, QuerySet, Value, When
 from django.db.models.functions import Coalesce, Greatest
-from django.db.models.lookups import LessThanOrEqual
+from django.db.models.lookups import Exact, LessThanOrEqual
 
 from ..conf import current
 from ..core.states import State
@@ -41,6 +41,12 @@ def claim_state() -> Case:
         When(is_stale(), then=Value("stale")),
         default=Value("in flight"),
     )
+
+
+def claim_conditions() -> dict[str, Q]:
+    """Return the conditions of the states that claims in flight can be filtered by."""
+    states = ("held", "stale", "needs review")
+    return {state.replace(" ", "_"): Q(Exact(claim_state(), state)) for state in states}
 
 
 def is_stale() -> Any:

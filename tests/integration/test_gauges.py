@@ -9,13 +9,14 @@ from django.db import OperationalError, connections
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from django_idempotency.admin.dashboard.data import count_claims
 from django_idempotency.checks.health import stale_claims
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.monitoring.gauges import Gauges, gauges
+from django_idempotency.monitoring.gauges import Gauges, count_claims, gauges
 from django_idempotency.storage.base import NEVER
 from tests.support.backends import on_both_stores, on_sqlite
 from tests.support.keys import new_claim
+
+from .test_support_commands import command
 
 
 @pytest.fixture
@@ -60,6 +61,19 @@ def test_stuck_is_only_what_a_sweeper_could_take_up_now(empty):
     assert len(empty.store.stale(10, stale_after=0.0)) == found.stale
     assert found.needs_review == 1
     assert stale_claims(empty.alias, longer_than=timedelta(0))[0] == found.stale, "as the check counts"
+
+
+def test_status_and_the_dashboard_count_each_claim_in_one_state(empty, settings):
+    settings.IDEMPOTENCY = {"DATABASES": (empty.alias,)}
+    stale, held, undecided = (empty.lapsed(new_claim()) for _ in range(3))
+    for claim in (stale, held):
+        change(empty, claim, lease_expires_at=timezone.now() - timedelta(minutes=5))
+    assert empty.store.hold(held.id, held.owner_token, "a time-out", sweep_after=0.0)
+    assert empty.store.hold(undecided.id, undecided.owner_token, "a time-out", sweep_after=None)
+    (shown,) = count_claims(empty.alias)
+    assert (shown.held, shown.stale, shown.needs_review) == (1, 1, 1)
+    printed, _ = command("status")
+    assert "held 1 stale 1 needs review 1" in " ".join(printed.split())
 
 
 @on_both_stores

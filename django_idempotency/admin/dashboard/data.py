@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import operator
-from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from functools import reduce
 from typing import Any
 
 from django.core.checks import CheckMessage
 from django.db import Error as DatabaseFailure, connections
-from django.db.models import Count, F, Max, Sum
+from django.db.models import F, Max, Sum
 from django.db.models.functions import Coalesce
 
 from ...checks import find_health_faults
@@ -18,8 +17,7 @@ from ...checks.ids import short_id
 from ...conf import current
 from ...core.states import State
 from ...models import IdempotencyKey, OldestInFlight, OutcomeCount
-from ...monitoring.history import age_of_oldest, as_stored, endpoint_of_scope
-from ...recovery.finding import claim_conditions
+from ...monitoring.history import as_stored, endpoint_of_scope
 from ...retention.partitions import list_partitions
 from ...retention.removal import trusted_now
 from ...retention.rules import PlannedAction, plan_actions
@@ -34,33 +32,6 @@ SAMPLE = 1000
 
 PATIENCE = 0.2
 """Seconds that the sample may take. Its rows lie all over the table, so a slow disk could take long."""
-
-
-@dataclass(frozen=True)
-class ClaimsInFlight:
-    """The numbers of one endpoint. ``running`` are those that are in none of the other states."""
-
-    endpoint: str
-    total: int
-    oldest: timedelta
-    held: int
-    stale: int
-    needs_review: int
-
-    @property
-    def running(self) -> int:
-        return self.total - self.held - self.stale - self.needs_review
-
-
-def count_claims(alias: str) -> list[ClaimsInFlight]:
-    """Return the claims in flight by endpoint, the one with the oldest claim first."""
-    claims = claims_in_flight(alias).order_by()
-    endpoints = claims.values_list(endpoint_of_scope()).annotate(
-        total=Count("pk"),
-        oldest=age_of_oldest(),
-        **{state: Count("pk", filter=condition) for state, condition in claim_conditions().items()},
-    )
-    return sorted((ClaimsInFlight(*row) for row in endpoints), key=lambda each: each.oldest, reverse=True)
 
 
 def list_undecided(alias: str, at_most: int) -> list[Any]:

@@ -21,10 +21,10 @@ from django.utils.html import escape
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy
 
+from ...monitoring.gauges import ClaimsInFlight
 from ...recovery.display import format_duration, format_time
 from ...retention.intervals import Interval
 from ...retention.rules import MARGIN, Action, Attachment, Partition, PlannedAction
-from .data import ClaimsInFlight
 from .series import Series
 
 CHART = 240, 60

@@ -19,10 +19,10 @@ from django.utils.translation import gettext as _, ngettext
 from ...conf import current
 from ...monitoring import history
 from ...monitoring.broken_clients import find_signs
+from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
 from ..base import CLAIM_STATES, KeyPages, database_of, databases_of
 from . import data, figures
-from .data import ClaimsInFlight
 from .figures import format_number
 from .series import DEFAULT, RANGES
 
@@ -36,7 +36,7 @@ CLAIMS_AT_ONCE = 10
 class DashboardPages(KeyPages):
     def dashboard(self, request: HttpRequest) -> HttpResponse:
         alias = self._open(request)
-        claims, address = data.count_claims(alias), partial(self.address, alias)
+        claims, address = count_claims(alias), partial(self.address, alias)
         context = {
             "title": _("Dashboard of idempotency keys"),
             "alias": alias,
