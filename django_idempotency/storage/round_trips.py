@@ -67,8 +67,9 @@ class NestedSavepoint:
         self._atomic: transaction.Atomic | None = None
 
     def enter(self) -> None:
-        self._atomic = transaction.atomic(using=self._connection.alias)
-        self._atomic.__enter__()
+        atomic = transaction.atomic(using=self._connection.alias)
+        atomic.__enter__()
+        self._atomic = atomic  # Not earlier: to leave a block that was never entered would end the one around it.
 
     def undo(self) -> None:
         self._exit(_Undone())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager, nullcontext, suppress
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from django.db import Error, IntegrityError, connections, transaction
@@ -500,3 +501,14 @@ def test_a_request_whose_session_was_ended_leaves_django_ready_for_the_next(shar
         assert not connections[alias].in_atomic_block
         connections[alias].close_if_unusable_or_obsolete()
         assert records(shared_lab, alias) == 0
+
+
+def test_a_savepoint_that_could_not_be_set_leaves_the_block_around_it_open(bench, monkeypatch):
+    """Otherwise Django loses count of its blocks, and each later request of the thread fails."""
+    with bench.atomic():
+        savepoint = NestedSavepoint(bench.connection)
+        monkeypatch.setattr(bench.connection, "savepoint", Mock(side_effect=Error))
+        with pytest.raises(Error):
+            savepoint.enter()
+        savepoint.leave(rolling_back=True)
+        assert bench.connection.in_atomic_block
