@@ -27,6 +27,9 @@ logger = logging.getLogger("django_idempotency")
 
 _BETWEEN_SWEEPS = 60.0  # seconds, by default
 
+_MANY_ATTEMPTS = 10
+"""An operation that has failed so often will hardly succeed a second later."""
+
 
 class PhasedClaim(CommittedClaim):
     """A claim that an operation advances and seals, in one transaction for each step.
@@ -46,6 +49,8 @@ class PhasedClaim(CommittedClaim):
     has_run = False
     """Whether this attempt has reached the operation."""
 
+    _earlier_attempts = 0
+
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self.thread = threading.get_ident()
@@ -54,6 +59,7 @@ class PhasedClaim(CommittedClaim):
     def take_over(self, record: Record) -> bool:
         if not super().take_over(record):
             return False
+        self._earlier_attempts = record.attempts
         # Read the record again: the old owner may have committed a step before the take-over.
         now = self.store.find(self.row.id)
         self.progress = now.progress if now else None
@@ -147,10 +153,11 @@ class PhasedClaim(CommittedClaim):
     def _time_for_sweeper(self) -> float:
         """Return the seconds that the client must leave to a sweeper after the lease.
 
-        A view may refuse each retry before the operation, such as because its first phase has closed the order. Each
-        retry begins a new lease, so the claim would never become stale.
+        Each retry begins a new lease, so the claim would never become stale. But only a sweeper gets past a view that
+        refuses each retry before the operation, and only a sweeper asks a person to review one that fails each time.
         """
-        definition = registry.get(self.progress.operation) if self.progress and not self.has_run else None
+        is_in_vain = not self.has_run or self._earlier_attempts >= _MANY_ATTEMPTS
+        definition = registry.get(self.progress.operation) if self.progress and is_in_vain else None
         return definition.stale_after.total_seconds() + _BETWEEN_SWEEPS if definition else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
@@ -208,6 +215,11 @@ class UnconfirmedCommit(LoggableError):
 
     def __init__(self, what: str) -> None:
         super().__init__(f"it is unknown whether the COMMIT of {what} succeeded")
+
+
+class LostConnection(LoggableError):
+    def __init__(self) -> None:
+        super().__init__("the connection to the database was lost between two steps")
 
 
 class UnfinishedOperation(LoggableError):

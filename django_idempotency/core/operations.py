@@ -84,7 +84,8 @@ def may_send_again(definition: Definition, call: Step, *, now: float) -> bool:
 
 def overdue(definition: Definition, call: Step, *, now: float) -> bool:
     """Return ``True`` if the other system may soon forget the key of the call, ``False`` otherwise."""
-    return call.started_at is None or now - call.started_at >= definition.last_resend.total_seconds()
+    # A call from the future was sent while the clock was wrong, and nobody knows its age.
+    return call.started_at is None or abs(now - call.started_at) >= definition.last_resend.total_seconds()
 
 
 registry: dict[str, Definition] = {}

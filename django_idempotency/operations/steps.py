@@ -18,7 +18,7 @@ from typing import Any
 from django.db import connections, transaction
 
 from ..claims.claim import is_rolled_back
-from ..claims.phased import PhasedClaim, UnansweredCall, UnconfirmedCommit
+from ..claims.phased import LostConnection, PhasedClaim, UnansweredCall, UnconfirmedCommit
 from ..claims.transactions import isolate_hooks, run_dropped_hooks
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable, as_document
@@ -28,7 +28,6 @@ from ..core.operations import Definition, may_send_again
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import Record, State
 from ..failpoints import hit_failpoint
-from ..storage.connecting import repeat_if_broken
 from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit, within_test_case
 from .answers import (
     Answer,
@@ -57,6 +56,7 @@ class Op:
         """The names of the steps that this run has reached. A call may have no answer yet."""
         self._done: set[str] = set()
         """The names of the steps that this run has ended."""
+        self._has_lost_connection = False
 
     @property
     def call_timeout(self) -> float:
@@ -133,8 +133,7 @@ class Op:
     def _announce(self, name: str, started: Step | None) -> Step:
         """Record the call before each attempt to send it. An owner that has lost its lease fails here, and sends
         nothing."""
-        # The connection may have broken since the last step. Nothing is open on it, so another one will do.
-        now = repeat_if_broken(connections[self._claim.store.alias], self._claim.store.now)
+        now = self._claim.store.now()
         if started is not None and not may_send_again(self._definition, started, now=now):
             raise MayNotSendAgain(
                 f"the call {name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
@@ -146,6 +145,7 @@ class Op:
         step = replace(step, sends=step.sends + 1, compensating=compensating)
         hit_failpoint("before_call_started", name)
         self._set_progress(self._write(step))
+        self._require_same_connection()
         return step
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
@@ -187,6 +187,7 @@ class Op:
         return step
 
     def _end(self, step: Step) -> Any:
+        self._require_same_connection()
         self._done.add(step.name)
         # A copy: if the operation changes the result, that must not be recorded with the next step.
         return deepcopy(step.result)
@@ -203,6 +204,7 @@ class Op:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
             raise OutcomeUnknown from self._claim.unconfirmed
+        self._require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")
         others = [step for step in self._progress.steps if step is not again]
@@ -216,10 +218,21 @@ class Op:
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
 
+    def _require_same_connection(self) -> None:
+        """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.
+
+        A new connection lacks what the operation or a middleware has set in the old one, such as the tenant.
+        """
+        if self._has_lost_connection:
+            raise OutcomeUnknown from LostConnection()
+
     def _write(self, step: Step) -> Progress:
         """Write the step to the record. Outside a transaction, that commits it."""
         progress = self._progress.with_step(step)
+        connection = connections[self._claim.store.alias]
+        driver = connection.connection
         self._claim.advance(progress, stale_after=self._definition.stale_after.total_seconds(), durable=self._durable)
+        self._has_lost_connection |= driver not in (None, connection.connection)
         return progress
 
     def _set_progress(self, progress: Progress) -> None:
@@ -237,6 +250,7 @@ class Op:
                 "answer would be lost. Leave it on in an operation."
             )
         hooks: list[Any] = []
+        driver = connection.connection
         try:
             with not_left_open(connection), transaction.atomic(using=self._claim.store.alias, durable=True):
                 mark_beginning(connection)
@@ -254,6 +268,8 @@ class Op:
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self._claim.row.id)
             run_dropped_hooks(hooks)
+        finally:
+            self._has_lost_connection |= driver not in (None, connection.connection)
 
     def _is_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
         """Return ``True`` if only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""

@@ -277,6 +277,7 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
     logger.info("%s: the resolver of %r is asked.", record.id, definition.name)
     # A copy: what the resolver changes in it must not be recorded.
     resolution: object = definition.resolver(deepcopy(record))
+    repeat_if_broken(connections[claim.store.alias], claim.store.now)  # The operation would not connect anew.
     hit_failpoint("after_looked_up", open_call.name)
     if isinstance(resolution, Unknown):
         raise _NotKnownYet(resolution.reason)

@@ -271,6 +271,8 @@ def test_an_answer_is_not_lost_with_the_connection_that_broke_meanwhile(workshop
         lambda op: op.finish(partial(workshop.effect, op.call("send", workshop.send("send", breaking(workshop))))),
         name="tests.breaking",
     )
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
     assert workshop.run(called).status == 201
     assert workshop.effects == ["answer"]
     assert len(workshop.sent) == 1
@@ -285,15 +287,30 @@ def breaking(workshop):
 
 
 @on_postgres
-def test_a_call_follows_though_the_connection_broke_before(workshop):
-    def idle(op):
-        op.phase("first", lambda: None)
-        break_connection(workshop.alias)
-        answer = op.call("send", workshop.send("send"))
-        return op.finish(lambda: answer)
+@pytest.mark.parametrize("moment", ["after a commit", "between steps", "in a call"])
+def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, moment):
+    ahead = {moment}
 
-    called = workshop.declare(idle)
-    assert workshop.run(called).data == "yes"
+    def reach(now):
+        if now in ahead:
+            ahead.clear()
+            break_connection(workshop.alias)
+
+    def ask(question):
+        with connections[workshop.alias].cursor() as cursor:
+            return cursor.execute(question).fetchone()[0]
+
+    def pay(op):
+        ask("SELECT set_config('tests.tenant', 'acme', false)")
+        op.phase("first", lambda: transaction.on_commit(lambda: reach("after a commit"), using=workshop.alias))
+        reach("between steps")
+        op.call("send", workshop.send("send", lambda: reach("in a call")))
+        return op.finish(lambda: ask("SELECT current_setting('tests.tenant', true)"))
+
+    called = workshop.declare(pay)
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
+    assert workshop.run(called).data == "acme"
     assert len(workshop.sent) == 1
 
 
@@ -542,3 +559,18 @@ def test_a_fault_after_a_take_over_is_told_as_such_and_holds_nothing(workshop, r
         workshop.run(called)
     assert "was taken over while this attempt ran" in caplog.text
     assert workshop.row().held_reason is None
+
+
+def test_a_client_that_retries_in_vain_leaves_time_for_a_sweeper(workshop):
+    """Only a sweeper tells a person of a charge that cannot be booked."""
+
+    def unbookable(op):
+        op.call("send", workshop.send("send"))
+        return op.finish(lambda: 1 / 0)
+
+    called, pauses = workshop.declare(unbookable), []
+    for _ in range(11):
+        with pytest.raises(OutcomeUnknown) as refused:
+            workshop.run(called)
+        pauses.append(refused.value.retry_after)
+    assert pauses == [1] * 10 + [called.definition.stale_after.total_seconds() + 60]

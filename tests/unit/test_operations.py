@@ -61,6 +61,10 @@ def test_a_call_is_not_sent_again_where_the_other_side_takes_no_keys():
     assert may_send_again(declared(), call(), now=1000) is False
 
 
+def test_a_call_that_was_sent_while_the_clock_was_far_ahead_is_not_sent_again():
+    assert may_send_again(declared(downstream_takes_keys=True), call(30 * 86400), now=1000) is False
+
+
 def test_a_call_of_which_nobody_knows_when_it_was_sent_is_not_sent_again():
     assert may_send_again(declared(downstream_takes_keys=True), call(None), now=1000) is False
 
