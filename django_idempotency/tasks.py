@@ -13,10 +13,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
+from functools import partial
 from typing import Any, TypeVar
 
 from django.db import connections
 
+from .claims.claim import current_claim
 from .conf import current
 from .core.errors import IdempotencyError
 from .monitoring import counting
@@ -83,7 +85,27 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             # The task has only waited. With max_retries=3, it would fail if the database is down for three seconds.
             self.request.retries -= 1
             raise self._retry(exc=error, countdown=error.retry_after) from error
+        finally:
+            self._send_kept_back()
         return result_of(result) if isinstance(result, Answer) else result
+
+    def apply_async(self, *args: Any, **options: Any) -> Any:
+        """Send a message as Celery does, but keep that of a retry back until the function has ended.
+
+        An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
+        """
+        send, own_id = partial(super().apply_async, *args, **options), self.request.id
+        if own_id is None or options.get("task_id") != own_id or current_claim.get() is None:
+            return send()
+        setattr(self.request, _KEPT_BACK, send)
+        return self.AsyncResult(own_id)
+
+    def _send_kept_back(self) -> None:
+        if send := self.request.get(_KEPT_BACK):
+            try:
+                send()
+            except Exception as error:
+                raise Reject(error, requeue=True) from error
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
         """Retry as Celery does, until the pauses come to ``give_up_after``.
@@ -125,6 +147,9 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 _SENT = "idempotency_retry"
 """The attribute of a task's request with the ``Retry`` of the message that ``retry()`` has sent."""
 
+_KEPT_BACK = "idempotency_send"
+"""The attribute of a task's request with the function that sends the message of its retry."""
+
 _WAITED = "idempotency_waited"
 """The message header with the sum of the pauses so far, in seconds. While the queue stands still, nothing is tried."""
 
@@ -137,12 +162,14 @@ _OPTIONS: dict[str, Any] = {
     "reject_on_worker_lost": True,
     # An operation that hangs must not keep its worker. The next task does the rest.
     "time_limit": 20 * 60,
+    # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
+    "soft_time_limit": 19 * 60,
 }
 
 
 # The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
 # takes up another claim, and may hang in another process.
-@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
+@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 300, "soft_time_limit": 295})
 def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
     """Resolve stale claims for about a minute. The next sweep does the rest.
 

@@ -14,6 +14,7 @@ import pytest
 from celery import Celery, Signature
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import MaxRetriesExceededError, Reject, Retry
+from django.contrib.auth.models import Group
 from kombu.exceptions import OperationalError
 
 from django_idempotency import functions
@@ -238,6 +239,20 @@ class TestDelivery:
         with pytest.raises(Reject) as rejected:
             worker.work()
         assert rejected.value.requeue
+
+    def test_so_it_is_if_the_function_has_asked_for_the_retry(self, worker, monkeypatch):
+        worker.declare(lambda self, order: self.retry(), "asking", bind=True).delay(7)
+        monkeypatch.setattr(worker.app, "send_task", Mock(side_effect=OperationalError))
+        with pytest.raises(Reject) as rejected:
+            worker.work()
+        assert rejected.value.requeue
+
+    def test_a_retry_in_an_outbox_is_not_rolled_back_with_the_function(self, worker, monkeypatch):
+        worker.declare(lambda self, order: self.retry(), "stored", bind=True).delay(7)
+        monkeypatch.setattr(worker.app, "send_task", lambda name, *_, **__: Group.objects.create(name=name))
+        with pytest.raises(Retry):
+            worker.work()
+        assert Group.objects.filter(name="tests.stored").exists()
 
     def test_it_is_given_up_after_a_time_with_the_reason(self, worker):
         worker.declare(raising(InProgress()), "stuck", give_up_after=timedelta(seconds=4)).delay(7)

@@ -111,7 +111,12 @@ def test_a_message_is_kept_until_its_work_is_done_and_a_hanging_one_ends():
     for task in (tasks.sweep, tasks.make_partitions, tasks.prune):
         assert task.acks_late
         assert task.reject_on_worker_lost
-        assert timedelta(minutes=4).total_seconds() < task.time_limit < timedelta(hours=1).total_seconds()
+        assert (
+            timedelta(minutes=4).total_seconds()
+            < task.soft_time_limit
+            < task.time_limit
+            < timedelta(hours=1).total_seconds()
+        )
 
 
 @pytest.mark.full
