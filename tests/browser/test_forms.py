@@ -100,6 +100,24 @@ def test_what_nobody_changes_does_not_change_the_form(browser, script):
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 
+def test_a_script_stops_the_form_and_sends_it_without_its_button(browser):
+    browser.open("/thank/")
+    fill_in(browser)
+    stopping = """
+        const [form] = arguments;
+        form.insertAdjacentHTML("beforeend", "<button name=buy>Buy</button>");
+        form.addEventListener("submit", (event) => {
+          if (event.submitter) {
+            event.preventDefault();
+            setTimeout(() => form.requestSubmit());
+          }
+        });
+    """
+    browser.ask(stopping, browser.one("form"))
+    click_until_another_page_comes(browser, "[name=buy]")
+    assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
+
+
 def test_another_token_of_a_captcha_does_not_change_a_form(browser):
     browser.open("/thank/?captcha")
     fill_in(browser)

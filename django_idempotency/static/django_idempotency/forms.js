@@ -57,7 +57,8 @@
     addEventListener("blur", () => (isTouched ||= document.activeElement?.tagName === "IFRAME"));
 
     const updateKey = ({ submitter }) => {
-      const button = buttons.get(submitter) ?? describeButton(submitter);
+      // A script may stop the form, such as for a captcha, and then send it by requestSubmit() without the button.
+      const button = (!submitter && sentBy) || (buttons.get(submitter) ?? describeButton(submitter));
       const isChanged = isTouched && unchanged !== null && unchanged !== readContent(form);
       if (sentBy !== null && (isChanged || button !== sentBy)) {
         field.value = createKey();
