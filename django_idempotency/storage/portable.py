@@ -28,6 +28,7 @@ from ..core.states import (
 )
 from ..models import IdempotencyKey
 from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
+from .errors import without_arguments
 
 
 class PortableStore:
@@ -114,20 +115,23 @@ class PortableStore:
         self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
     ) -> Sealing:
         now = self._now()
-        sealed = self._owned(id, owner_token).update(
-            state=State.SEALED.value,
-            lease_expires_at=None,
-            sealed_at=now,
-            expires_at=now + timedelta(seconds=retention),
-            response_status=response.status,
-            response_headers=[list(pair) for pair in response.headers],
-            response_body=response.body,
-            parameters=None,
-            steps=None,
-            held_reason=None,
-            held_at=None,
-            sweep_after=None,
-        )
+        try:
+            sealed = self._owned(id, owner_token).update(
+                state=State.SEALED.value,
+                lease_expires_at=None,
+                sealed_at=now,
+                expires_at=now + timedelta(seconds=retention),
+                response_status=response.status,
+                response_headers=[list(pair) for pair in response.headers],
+                response_body=response.body,
+                parameters=None,
+                steps=None,
+                held_reason=None,
+                held_at=None,
+                sweep_after=None,
+            )
+        except BaseException as error:  # noqa: BLE001 - raised again
+            raise without_arguments(error) from error.__cause__
         return Sealing.SEALED if sealed == 1 else Sealing.LOST
 
     def release(self, id: UUID, owner_token: UUID) -> bool:

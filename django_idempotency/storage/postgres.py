@@ -13,7 +13,7 @@ from typing import Any
 from uuid import UUID
 from weakref import WeakSet
 
-from django.db import Error as DatabaseFailure, OperationalError, connections, transaction
+from django.db import OperationalError, connections, transaction
 
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
@@ -156,10 +156,10 @@ class PostgresStore:
     def seal(
         self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
     ) -> Sealing:
+        statement = _seal_statement(retention, durable, lease)
         try:
-            arguments = _seal_arguments(id, owner_token, response)
-            return Sealing(self._value(_seal_statement(retention, durable, lease), arguments))
-        except DatabaseFailure as error:
+            return Sealing(self._value(statement, _seal_arguments(id, owner_token, response)))
+        except BaseException as error:  # noqa: BLE001 - raised again
             raise without_arguments(error) from error.__cause__
 
     def seal_and_commit(
@@ -176,6 +176,8 @@ class PostgresStore:
             if not stopped_before_commit(connection, _BEFORE_SEAL) or transient_cause(error):
                 raise without_arguments(error) from error.__cause__
             return False
+        except SystemExit as error:  # as at the time limit of gunicorn
+            raise without_arguments(error) from None
         return True
 
     def release(self, id: UUID, owner_token: UUID) -> bool:

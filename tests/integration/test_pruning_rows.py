@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 from django.db import connections
+from django.db.models.signals import post_delete
 from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.retention import pruning
@@ -138,3 +139,17 @@ def test_without_time_zone_support_the_hour_is_the_same(file, settings):
     (gone,), (kept,) = expired(keys), expired(keys, ago=MARGIN - timedelta(minutes=2))
     assert outcome(keys) == [("idempotency_key", PruneOutcome.DELETED, 1)]
     assert there(keys, [gone, kept]) == [0, 1]
+
+
+def test_an_audit_log_of_deletions_gets_no_responses(keys):
+    gone, heard = expired(keys), []
+
+    def audit(instance, **_):
+        heard.append(instance)
+
+    post_delete.connect(audit)
+    try:
+        outcome(keys)
+    finally:
+        post_delete.disconnect(audit)
+    assert (there(keys, gone), heard) == ([0], [])

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import sys
+from unittest.mock import patch
+from uuid import uuid4
 
 import pytest
 from django.core.signals import got_request_exception
-from django.db import IntegrityError, OperationalError, connection
+from django.db import IntegrityError, OperationalError, connection, transaction
 from django.http import StreamingHttpResponse
 from django.views.debug import ExceptionReporter
 from psycopg.errors import QueryCanceled
 
 from django_idempotency import BodyCodec
 from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.core.states import RecordedResponse
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
+from django_idempotency.storage.portable import PortableStore
+from django_idempotency.storage.postgres import PostgresStore
 from example_project.payments.models import Transfer
 from tests.support.wire import Wire
 
@@ -110,3 +115,25 @@ def test_under_a_codec_the_commit_is_sent_without_the_body(site):
     with Wire(connection) as wire:
         assert site.send().status_code == 201
     assert wire.round_trips[-2:] == [["seal"], ["COMMIT"]]
+
+
+@pytest.mark.parametrize(
+    ("store", "method", "error"),
+    [
+        (PostgresStore, "seal", OperationalError),
+        (PortableStore, "seal", OperationalError),
+        (PostgresStore, "seal_and_commit", SystemExit),  # at the time limit of gunicorn
+    ],
+)
+def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
+    response = RecordedResponse(201, (), SECRET.format(7).encode())
+    terms = {"retention": 60, "lease": 30} | ({"durable": True} if method == "seal" else {})
+    with transaction.atomic():
+        Transfer.objects.exists()  # begins the transaction
+        with (
+            patch.object(connection.connection.cursor_factory, "execute", side_effect=error),
+            pytest.raises(error) as raised,
+        ):
+            getattr(store("default"), method)(uuid4(), uuid4(), response, **terms)
+    shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert SECRET.format(7) not in shown
