@@ -1224,9 +1224,9 @@ class TestDatabases:
         drop_partitions(cursor, keep=timedelta(0))
         assert ids(of_database()) == {"W037"}
 
-    @pytest.mark.parametrize(("days", "expected"), [(0, "E036"), (2, "W037"), (5, None)])
+    @pytest.mark.parametrize(("days", "expected"), [(0, "E036"), (2, "W037"), (5, "W037"), (10, None)])
     def test_partitions_that_end_too_soon_for_a_role_that_cannot_make_more(self, cursor, role, days, expected):
-        """With a retention of a day: too few to record anything, fewer than two days to spare, enough."""
+        """Too few to record anything, fewer than two days to spare, too few for MAX_RETENTION, enough."""
         drop_partitions(cursor, keep=timedelta(days=days))
         role("ALL TABLES IN SCHEMA public")
         assert ids(of_database()) == ({expected} if expected else set())
@@ -1236,7 +1236,7 @@ class TestDatabases:
         of_views(idempotent_view(scope=by_header, retention=timedelta(days=7))(_plain))
         messages = of_database()
         assert ids(messages) == {"W037"}
-        assert "7 days" in text(messages)
+        assert "records are kept for 7 days" in text(messages)
 
     def test_a_wait_in_which_the_owner_can_become_the_victim_of_a_deadlock(self, cursor, of_views, settings):
         cursor.execute("SET LOCAL deadlock_timeout = '400ms'")
@@ -1286,7 +1286,8 @@ def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_ref
     second = timedelta(seconds=1)
     last = until - retention - timedelta(hours=1)
     first_said = last - timedelta(days=2) + second
-    assert said(first_said - second) == []
+    assert said(first_said - second - (longest - retention)) == []
+    assert ids(said(first_said - (longest - retention))) == {"W037"}, "a function may have the longest retention"
     assert ids(said(first_said)) == {"W037"}
     assert "Claims are refused with 503 in 2.0 days, if nobody makes more." in text(said(first_said))
     assert (ids(said(last)), takes_claims(last)) == ({"W037"}, True)
