@@ -10,7 +10,9 @@ from typing import Any
 from uuid import UUID
 
 from django.http import QueryDict
+from django.http.multipartparser import MultiPartParser
 
+from .core.fingerprint import looks_like_json
 from .core.keys import parse_key
 
 __all__ = ["from_body", "from_form", "from_header"]
@@ -77,11 +79,13 @@ def name_in_meta(header: str) -> str:
 def _read_fields(request: Any) -> Any:
     if hasattr(type(request), "data"):  # The REST framework parses a body only once.
         return request.data
-    if request.content_type == "application/x-www-form-urlencoded":
+    if request.content_type == "application/x-www-form-urlencoded" and not looks_like_json(request.body):
         # Not request.POST: Django parses no PATCH, which htmx can send, and no other charset, which PayPal can send.
         return QueryDict(request.body, encoding=request.encoding)
     if request.content_type == "multipart/form-data":
-        return request.POST
+        if request.method == "POST" or request.POST:  # A middleware may have replaced the method.
+            return request.POST
+        return MultiPartParser(request.META, request, [], request.encoding).parse()[0]
     # Some providers, such as Amazon SNS, send JSON as text/plain.
     try:
         return json.loads(request.body)

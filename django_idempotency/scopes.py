@@ -106,8 +106,11 @@ def _is_renewed(credential: Any) -> bool:
         return True
     if isinstance(credential, Mapping) and credential:  # It may describe an API key instead.
         return any(claim in credential for claim in ("sub", "exp", "iat", "jti"))
-    return not credential or credential is True or hasattr(credential, "get")  # as sessions and tokens have
+    is_session_or_token = hasattr(credential, "get") and any(hasattr(credential, name) for name in _OF_RENEWED)
+    return not credential or credential is True or is_session_or_token
 
+
+_OF_RENEWED = ("session_key", "payload", "claims")
 
 _WEB_TOKEN = re.compile(r"ey[\w-]+(\.[\w-]*){2,4}")  # RFC 7515 and 7516: "ey" is the beginning of a JSON object
 

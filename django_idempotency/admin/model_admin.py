@@ -63,7 +63,8 @@ class IdempotentModelAdmin(_ModelAdmin):
             finally:
                 request.idempotent_admin = is_inner  # type: ignore[attr-defined]
             if "Idempotent-Replayed" in response:
-                if not self._may_send(request, kwargs.get("object_id")):  # The view asks, and has not run.
+                object_id = args[0] if args and action == "change" else kwargs.get("object_id")
+                if not self._may_send(request, object_id):  # The view asks, and has not run.
                     raise PermissionDenied
                 # If the object was gone, the view has saved nothing, and sends people to the index.
                 index = reverse("admin:index", current_app=self.admin_site.name)

@@ -298,6 +298,11 @@ def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
     return dict(grouped)
 
 
+def looks_like_json(form: bytes) -> bool:
+    """Return ``True`` if a form may be JSON. curl and jQuery call any body a form, and many views do not mind."""
+    return form.lstrip().startswith((b"{", b"["))
+
+
 class _Rewindable(Protocol):
     def read(self, size: int, /) -> bytes: ...
 

@@ -214,6 +214,7 @@ class _ViewSource(KeySource):
         self, view: IdempotencyMixin, request: Request, policy: ResolvedPolicy, method: str, handler: Handler
     ) -> None:
         action, name = getattr(view, "action", None), getattr(handler, "__name__", "")
+        action = action if isinstance(action, str) else None  # Only viewsets reserve this name.
         super().__init__(
             request, policy, endpoint_name(_name_of(type(view)), action, request.method or "", policy.endpoint)
         )

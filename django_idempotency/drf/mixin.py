@@ -25,7 +25,7 @@ from ..http.requests import has_key, read_content, read_key
 from ..http.validation import ASYNC_REST, find_access_decorator
 from ..scopes import by_user, caller_of
 from .guard import Guard
-from .policies import find_called, find_marks, mark_of
+from .policies import actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class IdempotencyMixin(_Base):
         in_query = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
         return read_content(
             _django_request(request),
-            by_user(request),
+            lambda: by_user(request),
             self.args,
             self.kwargs,
             policy,
@@ -134,7 +134,7 @@ def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
     if _overrides(view, "get_idempotency_key"):
         return True
     cls: type = type(view)
-    names = (getattr(view, "action_map", None) or {}).values() or [method.lower() for method in UNSAFE_METHODS]
+    names = actions_of(view).values() or [method.lower() for method in UNSAFE_METHODS]
     policies = [view.idempotency_policy, *(mark.policy for name in names for mark in find_marks(cls, name))]
     return any(policy is not None and policy.key is not None for policy in policies)
 

@@ -10,6 +10,7 @@ from weakref import WeakKeyDictionary
 
 from django.core.exceptions import ImproperlyConfigured
 from rest_framework.request import Request
+from rest_framework.viewsets import ViewSetMixin
 
 from ..conf import current
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, ResolvedPolicy
@@ -76,14 +77,18 @@ def find_marks(cls: type, name: str) -> tuple[Mark, ...]:
     return (*(mark for mark in own if mark is not None), *called)
 
 
+def actions_of(view: object) -> dict[str, str]:
+    """Return the name of the action for each method. Only viewsets have actions."""
+    return (getattr(view, "action_map", None) or {}) if isinstance(view, ViewSetMixin) else {}
+
+
 def find_policy(
     view: IdempotencyMixin, method: str, handler: Callable[..., Any] | None, request: Request
 ) -> ResolvedPolicy | None:
     """Return the policy for this request, or None if it is not protected. Note in the request which marks it obeys."""
     policy, mark = view.get_idempotency_policy(), mark_of(handler)
-    names: dict[str, str] = getattr(view, "action_map", None) or {}
     cls: type = type(view)
-    marks = find_marks(cls, names.get(method, method))
+    marks = find_marks(cls, actions_of(view).get(method, method))
     if mark is not None and mark not in marks:
         marks = (mark, *marks)
     if marks:

@@ -34,6 +34,7 @@ from ..core.fingerprint import (
     MultipartBody,
     OpaqueBody,
     digest_stream,
+    looks_like_json,
 )
 
 _LARGEST_FORM = 1024 * 1024
@@ -92,10 +93,11 @@ class _UnreadBody:
         # If the connection broke, some servers end the body without an error.
         if file.tell() < getattr(self._source, "limit", 0):
             raise UnreadablePostError("The connection ended before the body was complete.")
+        # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
+        if file.tell() and "wsgi.input" in self._request.META:
+            self._request.META["wsgi.input"] = file
         file.seek(0)
         self._request._stream = file  # noqa: SLF001
-        if "wsgi.input" in self._request.META:  # which some views read themselves
-            self._request.META["wsgi.input"] = file
         self._request.close = partial(_close_both, file, self._request.close)
         return file
 
@@ -249,7 +251,7 @@ def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body |
     if _is_json(content_type):
         return JsonBody(raw, media_type) if len(raw) <= _LARGEST_JSON else None
     # Django decodes unescaped bytes differently than the same bytes escaped.
-    if content_type != "application/x-www-form-urlencoded" or not raw.isascii():
+    if content_type != "application/x-www-form-urlencoded" or not raw.isascii() or looks_like_json(raw):
         return None
     try:
         # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.

@@ -74,7 +74,7 @@ class KeySource:
         return (self.policy.scope or caller_of)(self.request)
 
     def read_content(self) -> Content:
-        return read_content(self.request, by_user(self.request), self.args, self.kwargs, self.policy)
+        return read_content(self.request, partial(by_user, self.request), self.args, self.kwargs, self.policy)
 
 
 def _has_failed(error: BaseException) -> bool:
@@ -122,8 +122,11 @@ class Exchange:
             return None if request is None else self._admit_keyed(request, source.policy)
         finally:
             if self.is_in_charge and self._claim is None:
-                # Django may mail a report of the request, and a view names its secret fields only when it runs.
-                vars(self._request).setdefault("sensitive_post_parameters", "__ALL__")
+                self._hide_fields()
+
+    def _hide_fields(self) -> None:
+        """Django may mail a report of the request, and a view names its secret fields only when it runs."""
+        vars(self._request).setdefault("sensitive_post_parameters", "__ALL__")
 
     @contextmanager
     def outage_refused(self, has_unclaimed_key: Callable[[], bool]) -> Iterator[None]:
@@ -137,6 +140,7 @@ class Exchange:
             if not (is_out_of_reach(error) and has_unclaimed_key()):
                 raise
             self.is_in_charge = True
+            self._hide_fields()
             raise report_outage(error) from error
         except IdempotencyError as error:  # The authentication may call a function under once.
             self.is_in_charge = self.is_in_charge or (_has_failed(error) and has_unclaimed_key())

@@ -99,7 +99,7 @@ def age_on_arrival(request: HttpRequest, key: str, policy: ResolvedPolicy) -> fl
 
 def read_content(
     request: HttpRequest,
-    principal: str | None,
+    find_user: Callable[[], str | None],
     args: Iterable[Any],
     kwargs: Mapping[str, Any],
     policy: ResolvedPolicy,
@@ -121,8 +121,8 @@ def read_content(
     overrides = (request.META[name] for name in _METHOD_OVERRIDES if name in request.META)
     return Content(
         method=" ".join([request.method or "", *overrides]),
-        principal=principal or "",
         body=read_body(request),
+        principal=find_user() or "",  # Its query takes a connection, which a slow upload must not hold.
         url_kwargs=_read_url(request, args, kwargs, skip_arguments, skip_in_path),
         query=remove_parameters(request.META.get("QUERY_STRING", ""), skip_parameters),
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),

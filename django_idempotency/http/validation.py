@@ -151,17 +151,16 @@ def _find_module(layer: Any) -> str | None:
         # Each call of the method is decorated anew, so the decorators have not made a layer yet. Many call another one,
         # as staff_member_required calls user_passes_test.
         decorators = getclosurevars(layer).nonlocals.get("decorators", ())
-        return next(filter(None, (find_access_decorator(decorate(_any_view)) for decorate in decorators)), None)
+        # A new function for each, because a decorator may mark it, and refuse one that is marked, as drf-yasg does.
+        return find_access_decorator(*(decorate(lambda *_, **__: None) for decorate in decorators))
     is_opposite = getattr(layer, "__name__", "") == "login_not_required"
     return module if module in ACCESS_CONTROL and not is_opposite else None
 
 
-def _any_view(*args: Any, **kwargs: Any) -> None:
-    """Stands for a method that has decorators."""
-
-
 def _find_base(classes: tuple[type, ...]) -> str | None:
-    return next((base.__name__ for base in classes if base.__module__ in ACCESS_CONTROL), None)
+    # admin.site.register() makes a ModelAdmin of its options, which gets the module of the site.
+    guards = (base for base in classes if base.__module__ in ACCESS_CONTROL and not hasattr(base, "changeform_view"))
+    return next((base.__name__ for base in guards), None)
 
 
 def validate_name(view: Any) -> None:

@@ -9,7 +9,7 @@ from functools import lru_cache, partial, wraps
 from inspect import isasyncgenfunction
 from typing import Any, TypeVar, overload
 
-from asgiref.sync import iscoroutinefunction, markcoroutinefunction
+from asgiref.sync import iscoroutinefunction
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
@@ -60,7 +60,7 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
     policy = replace(policy, methods=policy.methods or UNSAFE_METHODS)
 
     @wraps(function)
-    def protected(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+    def call(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
         if not is_in_force(request, policy):
             raise ImproperlyConfigured(
                 f"@idempotent on {name} is not in force, so the function was not run. Put it below @api.post(...) of "
@@ -68,11 +68,15 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
             )
         return function(request, *args, **kwargs)
 
+    @wraps(function)
+    async def call_and_await(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
+        return await call(request, *args, **kwargs)
+
+    # Before Python 3.12, decorators above would not see the mark of markcoroutinefunction().
+    protected: Any = call_and_await if iscoroutinefunction(function) else call
     # Without this, Ninja would look up the annotations of the function among the globals of this module.
-    protected.__signature__ = get_typed_signature(function)  # type: ignore[attr-defined]
+    protected.__signature__ = get_typed_signature(function)
     contribute_operation_callback(protected, partial(_show_contract, policy))
-    if iscoroutinefunction(function):
-        markcoroutinefunction(protected)
     return decorate_view(partial(_guard, name=name, policy=policy))(protected)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import itertools
 from datetime import timedelta
 from functools import wraps
@@ -19,7 +20,7 @@ from ninja import File, NinjaAPI, Router, Schema, UploadedFile
 from ninja.decorators import decorate_view
 from ninja.errors import HttpError, ValidationError
 from ninja.operation import Operation
-from ninja.security import APIKeyHeader, django_auth
+from ninja.security import APIKeyHeader, SessionAuth, django_auth
 from ninja.testing import TestClient
 from ninja.throttling import AuthRateThrottle
 
@@ -374,7 +375,8 @@ def test_the_database_is_down_while_ninja_asks_who_calls(site, caplog):
     connection.close()
     with pytest.MonkeyPatch.context() as patched:
         patched.setitem(connection.settings_dict, "PORT", "1")
-        assert problem(site.send(to="/api/pay", body={"amount": 5})) == "store-unavailable"
+        refused = site.send(to="/api/pay", body={"amount": 5})
+        assert (problem(refused), refused.wsgi_request.sensitive_post_parameters) == ("store-unavailable", "__ALL__")
         assert "Connection refused" in caplog.text
         assert site.send(None, to="/api/pay").status_code == 500, "which the project's own error is"
     assert site.send(to="/api/pay", body={"amount": 5}).status_code == 200
@@ -512,3 +514,23 @@ def test_what_a_scope_raises_reaches_the_exception_handlers(site):
 
     site.add(operation(Handling(answers()), {"scope": by_shop}))
     assert site.send().json() == {"detail": "no shop"}
+
+
+def test_colleagues_whose_sessions_stand_for_their_company_share_no_response(site):
+    class Company(SessionAuth):
+        def authenticate(self, request, key):
+            return "acme"
+
+    api, publish = add_api(site, auth=Company())
+    add_payments(api)
+    publish()
+    assert site.send(to="/api/pay", body={"amount": 5}, user="ann").status_code == 200
+    assert problem(site.send(to="/api/pay", body={"amount": 5}, user="bob")) == "key-reused"
+
+
+def test_a_decorator_above_sees_that_a_function_is_asynchronous():
+    """Otherwise, one that enters a tenant leaves it before the function runs."""
+
+    async def pay(request): ...
+
+    assert inspect.iscoroutinefunction(idempotent(endpoint="pay")(pay))

@@ -36,3 +36,21 @@ def test_an_admin_may_pass_its_form_to_another_one(transactional_db, admin_clien
 
 def test_a_unit_test_need_not_have_a_site():
     assert IdempotentModelAdmin(Group, None).model is Group
+
+
+def test_it_can_be_registered_with_options():
+    other = AdminSite()
+    other.register(Group, IdempotentModelAdmin, list_display=["name"])
+    assert other.get_model_admin(Group).add_view.idempotency_policy
+
+
+@pytest.mark.urls(__name__)
+def test_a_replay_of_a_change_needs_no_permission_to_add(transactional_db, admin_user, rf):
+    model_admin = IdempotentModelAdmin(Group, site)
+    model_admin.has_add_permission = model_admin.message_user = lambda *_: False
+    group = Group.objects.create(name="old")
+    for _ in range(2):
+        request = rf.post("/", {"name": "new", "idempotency_key": "a-key"})
+        request.user, request.csrf_processing_done = admin_user, True
+        response = model_admin.change_view(request, str(group.pk))
+    assert (response.status_code, response["Idempotent-Replayed"]) == (302, "true")

@@ -205,3 +205,10 @@ def test_a_field_that_is_included_counts_however_a_form_spells_it(site, included
     first = send(1, "first")
     assert_replays(send(1, "again"), first)
     assert problem(send(2, "first")) == "key-reused"
+
+
+def test_a_body_without_a_length_stays_in_the_stream_of_the_server():
+    """HTTP/2 needs neither a length nor chunks."""
+    request = RequestFactory().generic("POST", "/", **{"wsgi.input": io.BytesIO(b"a page")})
+    read_body(request)
+    assert request.META["wsgi.input"].read() == b"a page"

@@ -9,7 +9,7 @@ import pytest
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission
 
-from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy
 from django_idempotency.core.operations import registry
 from django_idempotency.keys import from_body, from_header
 from django_idempotency.operations import operation
@@ -166,3 +166,20 @@ def test_an_operation_runs_under_the_key_of_the_body(site):
     finally:
         registry.pop(pay.definition.name)
     assert (first.status_code, rows()) == (201, 1)
+
+
+def test_json_that_its_client_calls_a_form(site):
+    """As curl and jQuery do. As a form it has one field, which is neither the key nor included."""
+    handler = Handling(lambda call: Reply(201, json.loads(call.request.body)))
+    site.add(function(handler, {"key": from_body("id"), "fingerprint": FingerprintRules(include=["amount"])}))
+    form = "application/x-www-form-urlencoded"
+    assert site.send(None, EVENT, content_type=form).json() == EVENT
+    assert problem(site.send(None, EVENT | {"amount": 6}, content_type=form)) == "key-reused"
+
+
+def test_the_key_of_a_multipart_form_that_django_does_not_parse(site):
+    site.add(function(Handling(lambda call: Reply(200, len(call.request.read()))), {"key": from_body("id")}))
+    body, content_type = multipart([("id", "evt_1")], [("page", "page.txt", "text/plain", b"a page")])
+    first, again = (site.send(None, body, method="PATCH", content_type=content_type) for _ in range(2))
+    assert first.json() == len(body)
+    assert_replays(again, first)

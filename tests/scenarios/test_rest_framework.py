@@ -13,6 +13,7 @@ from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
 from django.urls import include, path
+from django.utils.decorators import method_decorator
 from django.utils.translation import get_language
 from rest_framework.decorators import action, api_view, throttle_classes
 from rest_framework.negotiation import BaseContentNegotiation
@@ -29,7 +30,7 @@ from rest_framework.versioning import (
     QueryParameterVersioning,
     URLPathVersioning,
 )
-from rest_framework.views import exception_handler
+from rest_framework.views import APIView, exception_handler
 from rest_framework.viewsets import ModelViewSet, ViewSet
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
@@ -39,7 +40,7 @@ from example_project.payments.models import Transfer
 
 from .site import KEY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, marks_for_rollback, raises
-from .ways import Reply, function, viewset
+from .ways import Reply, api_class, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -621,3 +622,26 @@ class TestData:
         assert first.exception
         assert replayed.exception
         assert refused.exception
+
+
+def test_a_decorator_that_refuses_a_function_which_it_has_marked(site):
+    """As swagger_auto_schema of drf-yasg does."""
+
+    def describe(handler):
+        assert not hasattr(handler, "description"), "applied twice"
+        handler.description = "Pay"
+        return handler
+
+    class Described(IdempotencyMixin, APIView):
+        post = method_decorator(describe)(lambda view, request: Response(status=201))
+        put = method_decorator(describe)(lambda view, request: Response())
+
+    site.add(Described.as_view())
+    assert (site.send(None).status_code, records()) == (400, 0)
+
+
+def test_only_viewsets_reserve_the_names_of_actions(site):
+    site.add(api_class(Handling(answers()), {"required": False}, action=7, action_map={"pay": print}))
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert site.send(None).status_code == first.status_code == 201

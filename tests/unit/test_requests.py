@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from dataclasses import make_dataclass
 from decimal import Decimal
@@ -72,7 +73,7 @@ def test_what_is_no_key_in_any_form_is_malformed_and_no_crash(value):
 def test_headers_that_count_are_found_in_any_case_and_absence_counts_as_empty():
     request = post(headers={"X-Tenant": "a", "Accept-Language": "fr"})
     policy = current().resolve(IdempotencyPolicy(fingerprint=FingerprintRules(headers=["x-tenant", "X-OTHER"])))
-    assert read_content(request, None, (), {}, policy).headers == (("x-other", ""), ("x-tenant", "a"))
+    assert read_content(request, lambda: None, (), {}, policy).headers == (("x-other", ""), ("x-tenant", "a"))
 
 
 def test_url_arguments_are_text_without_those_that_choose_a_form():
@@ -164,6 +165,16 @@ def test_a_header_counts_that_a_middleware_has_set():
     def read(tenant):
         request = post()
         request.META["HTTP_X_TENANT"] = request.headers.get("X-Tenant", tenant)
-        return read_content(request, None, (), {}, policy)
+        return read_content(request, lambda: None, (), {}, policy)
 
     assert read("acme") == read("acme") != read("globex")
+
+
+def test_the_user_is_looked_up_after_the_body_has_arrived():
+    """Otherwise, slow uploads with an invented cookie hold all connections."""
+    stream = io.BytesIO(b"{}")
+    request = RequestFactory().post("/", b"{}", "application/json", **{"wsgi.input": stream})
+    content = read_content(
+        request, lambda: f"after {stream.tell()} bytes", (), {}, current().resolve(IdempotencyPolicy())
+    )
+    assert content.principal == "after 2 bytes"

@@ -169,3 +169,8 @@ def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
 def test_staff_see_only_the_beginning_of_both_parts_of_a_scope():
     key = IdempotencyKey(scope="a-long-token-of-ann:a-long-token-of-bob shop.views.pay:POST")
     assert describe_caller(key) == "a-long-token…:a-long-t…"
+
+
+def test_an_api_key_with_a_method_get_is_no_session():
+    user = SimpleNamespace(pk=5, is_authenticated=True)
+    assert by_credential(SimpleNamespace(user=user, auth=SimpleNamespace(get=print))) is None
