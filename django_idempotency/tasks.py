@@ -13,8 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
-from functools import partial
-from typing import Any, TypeVar
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from django.db import connections
 
@@ -33,8 +33,12 @@ try:
     from celery.contrib.django.task import DjangoTask
     from celery.exceptions import Reject, Retry
     from celery.signals import worker_process_shutdown
+    from kombu.exceptions import EncodeError
 except ImportError as error:
     raise ImportError('django_idempotency.tasks needs Celery, which the extra "celery" installs.') from error
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 __all__ = ["IdempotentTask", "make_partitions", "prune", "sweep"]
 
@@ -68,15 +72,27 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 "below the decorator of the task."
             )
 
+    def __new__(cls, *_: Any, **__: Any) -> Self:
+        task = object.__new__(cls)
+        run = task.run
+        # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
+        task.run = wraps(run)(lambda *args, **kwargs: task._attempt(partial(run, *args, **kwargs)))
+        return task
+
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         # Base classes of the project behind this one prepare the task. Celery's own would begin another request.
         classes = type(self).__mro__
         behind = classes[classes.index(IdempotentTask) + 1 :]
         is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
         run = super().__call__ if is_prepared else self.run
+        # Copies: Celery sends the arguments again with a retry, and the function may change them.
+        result = run(*deepcopy(args), **deepcopy(kwargs))
+        return result_of(result) if isinstance(result, Answer) else result
+
+    def _attempt(self, run: Callable[[], _Result]) -> _Result:
+        """Run the function, and retry the task if its key is refused for now."""
         try:
-            # Copies: Celery sends the arguments again with a retry, and the function may change them.
-            result = run(*deepcopy(args), **deepcopy(kwargs))
+            return run()
         except IdempotencyError as error:
             if error.retry_after is None:
                 raise
@@ -87,33 +103,32 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             raise self._retry(exc=error, countdown=error.retry_after) from error
         finally:
             self._send_kept_back()
-        return result_of(result) if isinstance(result, Answer) else result
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
 
         An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
         """
-        send, own_id = partial(super().apply_async, *args, **options), self.request.id
+        own_id = self.request.id
         if own_id is None or options.get("task_id") != own_id or current_claim.get() is None:
-            return send()
-        setattr(self.request, _KEPT_BACK, send)
+            return super().apply_async(*args, **options)
+        setattr(self.request, _KEPT_BACK, partial(super().apply_async, *deepcopy(args), **options))
         return self.AsyncResult(own_id)
 
     def _send_kept_back(self) -> None:
-        if send := self.request.get(_KEPT_BACK):
+        if send := self.request.__dict__.pop(_KEPT_BACK, None):
             try:
                 send()
             except Exception as error:
-                raise Reject(error, requeue=True) from error
+                raise _reject(error) from error
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
         """Retry as Celery does, until the pauses come to ``give_up_after``.
 
         :raises MaxRetriesExceededError: they do, or the task is eager.
         """
-        if isinstance(exc, IdempotencyError):
-            raise exc  # from autoretry_for=(Exception,): __call__ knows whether to retry, and when
+        if isinstance(exc, (IdempotencyError, Reject, self.MaxRetriesExceededError)):
+            raise exc  # from autoretry_for=(Exception,): _attempt knows whether to retry, and when
         return self._retry(*args, exc=exc, **options)
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
@@ -138,10 +153,14 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 setattr(self.request, _SENT, sent)
             raise
         except Reject as error:
-            # The broker took no new message, and Celery would drop this one. The work may depend on it alone.
-            raise Reject(error.reason, requeue=True) from error
+            raise _reject(error.reason) from error
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
+
+
+def _reject(reason: object) -> Any:
+    """Return what to raise if a retry could not be sent. The work may depend on the present message alone."""
+    return Reject(reason, requeue=not isinstance(reason, EncodeError))  # which would fail again, without a pause
 
 
 _SENT = "idempotency_retry"
@@ -163,13 +182,13 @@ _OPTIONS: dict[str, Any] = {
     # An operation that hangs must not keep its worker. The next task does the rest.
     "time_limit": 20 * 60,
     # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
-    "soft_time_limit": 19 * 60,
+    "soft_time_limit": property(lambda task: task.time_limit and task.time_limit * 0.99),
 }
 
 
 # The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
 # takes up another claim, and may hang in another process.
-@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 300, "soft_time_limit": 295})
+@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
 def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
     """Resolve stale claims for about a minute. The next sweep does the rest.
 

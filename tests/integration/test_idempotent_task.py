@@ -7,7 +7,7 @@ import sys
 import time
 from datetime import datetime, timedelta, timezone
 from queue import Empty
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 from uuid import uuid4
 
 import pytest
@@ -225,6 +225,35 @@ class TestDelivery:
         base = type("Base", (IdempotentTask, TenantTask), {})
         worker.declare(lambda order: list(tenants), "prepared", base=base).delay(7)
         assert worker.work() == ["acme"]
+
+    @pytest.mark.parametrize("reason", ["waits", "asks"])
+    def test_a_retry_is_sent_while_the_base_class_is_in_the_tenant(self, worker, reason):
+        """Otherwise, it has its effect for another tenant, under a key of its own."""
+
+        class TenantTask(DjangoTask):
+            tenant = "public"
+
+            def __call__(self, *args, **kwargs):
+                with patch.object(self, "tenant", "acme"):
+                    return self.run(*args, **kwargs)
+
+            def apply_async(self, *args, **options):
+                return super().apply_async(*args, **options | {"headers": {"tenant": self.tenant}})
+
+        def pay(self, order):
+            raise InProgress() if reason == "waits" else self.retry()
+
+        worker.declare(pay, reason, base=type("Base", (IdempotentTask, TenantTask), {}), bind=True).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().headers["tenant"] == "acme"
+
+    def test_a_retry_that_is_no_json_is_not_tried_for_ever(self, worker):
+        options = {"bind": True, "autoretry_for": (Exception,)}
+        worker.declare(lambda self, order: self.retry(args=[object()]), "unsendable", **options).delay(7)
+        with pytest.raises(Reject) as rejected:
+            worker.work()
+        assert not rejected.value.requeue
 
     def test_waiting_is_none_of_the_retries_that_the_project_allows(self, worker):
         worker.declare(raising(InProgress()), "waiting", max_retries=1).delay(7)

@@ -166,3 +166,8 @@ class TestSchedule:
     def test_messages_that_nobody_took_do_not_pile_up(self):
         for entry in beat_schedule(sweep_every=timedelta(hours=1)).values():
             assert timedelta(seconds=entry["options"]["expires"]) >= entry["schedule"]
+
+
+def test_a_project_that_raises_the_time_limit_raises_the_soft_one(monkeypatch):
+    monkeypatch.setattr(tasks.sweep, "time_limit", 1800)
+    assert 1700 < tasks.sweep.soft_time_limit < 1800
