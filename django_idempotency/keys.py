@@ -9,8 +9,9 @@ from functools import cache
 from typing import Any
 from uuid import UUID
 
+from django.core.exceptions import SuspiciousOperation
 from django.http import QueryDict
-from django.http.multipartparser import MultiPartParser
+from django.http.multipartparser import MultiPartParser, MultiPartParserError
 
 from .core.fingerprint import looks_like_json
 from .core.keys import parse_key
@@ -83,11 +84,19 @@ def _read_fields(request: Any) -> Any:
         # Not request.POST: Django parses no PATCH, which htmx can send, and no other charset, which PayPal can send.
         return QueryDict(request.body, encoding=request.encoding)
     if request.content_type == "multipart/form-data":
-        if request.method == "POST" or request.POST:  # A middleware may have replaced the method.
-            return request.POST
-        return MultiPartParser(request.META, request, [], request.encoding).parse()[0]
+        return _read_multipart(request)
     # Some providers, such as Amazon SNS, send JSON as text/plain.
     try:
         return json.loads(request.body)
     except (ValueError, RecursionError):
         return None
+
+
+def _read_multipart(request: Any) -> Any:
+    # A middleware may have replaced the method after Django has parsed the form.
+    if request.method == "POST" or vars(request).get("_post"):
+        return request.POST
+    try:
+        return MultiPartParser(request.META, request, [], request.encoding).parse()[0]
+    except (MultiPartParserError, SuspiciousOperation):
+        return None  # The view may not need the form.

@@ -17,7 +17,6 @@ from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from ninja.errors import ValidationError
 from ninja.operation import Operation
-from ninja.security import SessionAuth
 
 from ..claims.transactions import RequestTransactions
 from ..conf import current
@@ -117,9 +116,7 @@ class Guard:
         if method not in policy.methods:
             return None
         endpoint = endpoint_name(self._name, None, method, policy.endpoint)
-        is_by_session = all(isinstance(each, SessionAuth) for each in operation.auth_callbacks)
-        bystander = None if is_by_session else self._user_before
-        source = _OperationSource(self._request, policy, endpoint, (), self._arguments, bystander)
+        source = _OperationSource(self._request, policy, endpoint, (), self._arguments, self._user_before)
         try:
             return self._exchange.admit(source)
         except IdempotencyError:
@@ -140,10 +137,10 @@ class Guard:
 class _OperationSource(KeySource):
     """Reads the caller from where Ninja puts it.
 
-    :param bystander: the user of the session, if the operation authenticates in another way. It may be somebody else.
+    :param user_before: ``request.user`` before the authentication. It is that of the session, who may be another one.
     """
 
-    bystander: Any = None
+    user_before: Any = None
 
     def read_principal(self) -> str | None:
         """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
@@ -155,12 +152,16 @@ class _OperationSource(KeySource):
 
     def read_content(self) -> Content:
         # Without the API key, which the scope has if it matters: a client may have renewed it.
-        return read_content(self.request, self._find_user, (), self.kwargs, self.policy)
+        return read_content(self.request, self._find_any_user, (), self.kwargs, self.policy)
+
+    def _find_any_user(self) -> str | None:
+        """The authentication may have let in the user of the session, and have returned their company."""
+        return self._find_returned_user() or by_user(self.request)
 
     def _find_user(self) -> str | None:
-        """Return the user whom the authentication has returned, or else ``request.user``, if that is the caller."""
-        is_caller = getattr(self.request, "user", None) is not self.bystander
-        return self._find_returned_user() or (by_user(self.request) if is_caller else None)
+        """Return the user whom the authentication has returned, or has put into ``request.user``."""
+        is_set = getattr(self.request, "user", None) is not self.user_before
+        return self._find_returned_user() or (by_user(self.request) if is_set else None)
 
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""

@@ -20,7 +20,7 @@ from ninja import File, NinjaAPI, Router, Schema, UploadedFile
 from ninja.decorators import decorate_view
 from ninja.errors import HttpError, ValidationError
 from ninja.operation import Operation
-from ninja.security import APIKeyHeader, SessionAuth, django_auth
+from ninja.security import APIKeyHeader, django_auth
 from ninja.testing import TestClient
 from ninja.throttling import AuthRateThrottle
 
@@ -517,11 +517,7 @@ def test_what_a_scope_raises_reaches_the_exception_handlers(site):
 
 
 def test_colleagues_whose_sessions_stand_for_their_company_share_no_response(site):
-    class Company(SessionAuth):
-        def authenticate(self, request, key):
-            return "acme"
-
-    api, publish = add_api(site, auth=Company())
+    api, publish = add_api(site, auth=lambda request: request.user.is_authenticated and "acme")
     add_payments(api)
     publish()
     assert site.send(to="/api/pay", body={"amount": 5}, user="ann").status_code == 200

@@ -175,6 +175,7 @@ def test_json_that_its_client_calls_a_form(site):
     form = "application/x-www-form-urlencoded"
     assert site.send(None, EVENT, content_type=form).json() == EVENT
     assert problem(site.send(None, EVENT | {"amount": 6}, content_type=form)) == "key-reused"
+    assert problem(site.send(None, b"[0].amount=5&id=evt_1", content_type=form)) == "key-reused", "this is a form"
 
 
 def test_the_key_of_a_multipart_form_that_django_does_not_parse(site):
@@ -183,3 +184,4 @@ def test_the_key_of_a_multipart_form_that_django_does_not_parse(site):
     first, again = (site.send(None, body, method="PATCH", content_type=content_type) for _ in range(2))
     assert first.json() == len(body)
     assert_replays(again, first)
+    assert problem(site.send(None, body, method="PATCH", content_type="multipart/form-data")) == "missing-key"

@@ -29,6 +29,7 @@
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
     const buttons = new Map([...form.elements].map((element) => [element, describeButton(element)]));
     let sentBy = null;
+    let lastClick = null;
     let unchanged = null;
     let isTouched = false;
 
@@ -56,9 +57,12 @@
     addEventListener("input", ({ isTrusted }) => (isTouched ||= isTrusted), { capture: true });
     addEventListener("blur", () => (isTouched ||= document.activeElement?.tagName === "IFRAME"));
 
-    const updateKey = ({ submitter }) => {
+    const updateKey = (event) => {
+      const { submitter } = event;
       // A script may stop the form, such as for a captcha, and then send it by requestSubmit() without the button.
-      const button = (!submitter && sentBy) || (buttons.get(submitter) ?? describeButton(submitter));
+      const isResumed = !submitter && lastClick?.defaultPrevented;
+      const button = isResumed ? sentBy : (buttons.get(submitter) ?? describeButton(submitter));
+      lastClick = submitter ? event : lastClick;
       const isChanged = isTouched && unchanged !== null && unchanged !== readContent(form);
       if (sentBy !== null && (isChanged || button !== sentBy)) {
         field.value = createKey();
