@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from django.db import Error as DatabaseFailure, connections
@@ -84,11 +84,15 @@ class TransactionalClaim(Claim):
 
     def undo(self) -> None:
         self._notice_trouble()
+        driver = self.block.connection.connection
         try:
             self.undo_writes()
         except DatabaseFailure:
             # The project gets the error of its handler. The broken transaction is rolled back at the end.
             logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
+        # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
+        if self.block.connection.connection is not driver and not self._trouble.closed_connection:
+            self._trouble = replace(self._trouble, lost_session=True)
 
     def _notice_trouble(self) -> None:
         """Call this after the view, and before a rollback, which makes Django forget that there were errors."""

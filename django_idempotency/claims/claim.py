@@ -198,6 +198,9 @@ class Claim:
             raised = outcome_of(error)
             if isinstance(error, IdempotencyError):
                 error.record_id = self.row.id
+            if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:
+                # A sweeper finishes this operation, and a retry would begin another one.
+                error.detail, error.retry_after = "Do not repeat the request: it may be executed twice then.", None
             raise
         finally:
             current_claim.set(self._outer)
@@ -263,6 +266,8 @@ class Claim:
             raise LeaseLost from error
         return record
 
+
+_WITHOUT_KEY = (RequestOutcome.MISSING_KEY, RequestOutcome.MALFORMED_KEY, RequestOutcome.OBSERVED)
 
 current_claim: ContextVar[Claim | None] = ContextVar("django_idempotency_current_claim", default=None)
 """The claim of the current request. An operation that the view calls runs under its key."""

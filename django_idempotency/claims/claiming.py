@@ -29,7 +29,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight, needs_review
-from ..storage.connecting import drop_if_broken
+from ..storage.connecting import drop_after, drop_if_broken
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach
 from ..storage.schema import is_missing
 from ..storage.transactions import is_used
@@ -87,7 +87,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
     except BaseException as error:
         attempt.give_up(error)
         if isinstance(error, DatabaseFailure) and not is_in_broken_transaction(error):
-            drop_if_broken(connections[alias])  # A consumer of messages has no request that would do so.
+            drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
             _log_outage(alias, error)
             reporter.report_arrival(RequestOutcome.UNAVAILABLE)
             unavailable = StoreUnavailable(error_class(error))

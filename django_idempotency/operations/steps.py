@@ -144,7 +144,10 @@ class Op:
         compensating = step.compensating or self._compensating
         step = replace(step, sends=step.sends + 1, compensating=compensating)
         hit_failpoint("before_call_started", name)
+        before = self._progress
         self._set_progress(self._write(step))
+        if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
+            self._set_progress(self._advance(before))
         self._require_same_connection()
         return step
 
@@ -228,7 +231,9 @@ class Op:
 
     def _write(self, step: Step) -> Progress:
         """Write the step to the record. Outside a transaction, that commits it."""
-        progress = self._progress.with_step(step)
+        return self._advance(self._progress.with_step(step))
+
+    def _advance(self, progress: Progress) -> Progress:
         connection = connections[self._claim.store.alias]
         driver = connection.connection
         self._claim.advance(progress, stale_after=self._definition.stale_after.total_seconds(), durable=self._durable)

@@ -11,6 +11,8 @@ from typing import TypeVar
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from .errors import is_out_of_reach, transient_cause
+
 Result = TypeVar("Result")
 
 
@@ -18,6 +20,12 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
     """Close a broken connection, so that the next statement opens a new one. Inside a transaction, do nothing."""
     if not connection.in_atomic_block:
         connection.close_if_unusable_or_obsolete()
+
+
+def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
+    """Close a connection that ``error`` may have broken. After a time-out it stays, with what the project has set."""
+    if is_out_of_reach(error) or not transient_cause(error):
+        drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, and may lead to a former primary
 
 
 def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
@@ -28,10 +36,10 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
     """
     try:
         return act()
-    except DatabaseFailure:
+    except DatabaseFailure as error:
         if connection.in_atomic_block:
             raise
-        drop_if_broken(connection)
+        drop_after(error, connection)
         with _past_the_pool(connection):
             return act()
 

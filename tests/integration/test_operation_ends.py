@@ -19,7 +19,7 @@ from django_idempotency.core.errors import (
     TransactionConflict,
 )
 from django_idempotency.core.states import Sealing, State
-from django_idempotency.operations import MisusedOperation
+from django_idempotency.operations import DidNotHappen, MisusedOperation, steps
 from tests.support.backends import on_postgres
 from tests.support.keys import CREATED
 from tests.support.workshops import break_connection, commits, taken_over
@@ -287,31 +287,51 @@ def breaking(workshop):
 
 
 @on_postgres
-@pytest.mark.parametrize("moment", ["after a commit", "between steps", "in a call"])
-def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, moment):
-    ahead = {moment}
+@pytest.mark.parametrize("moment", ["after a commit", "between steps", "before_call_started", "in a call"])
+def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, moment, monkeypatch):
+    ahead, seen, connection = {moment}, set(), connections[workshop.alias]
 
-    def reach(now):
+    def reach(now, *_):
         if now in ahead:
             ahead.clear()
-            break_connection(workshop.alias)
+            (connection if now == "after a commit" else connection.connection).close()
 
-    def ask(question):
-        with connections[workshop.alias].cursor() as cursor:
-            return cursor.execute(question).fetchone()[0]
+    def ask(question="SELECT current_setting('tests.tenant', true)"):
+        with connection.cursor() as cursor:
+            seen.add(cursor.execute(question).fetchone()[0])
 
     def pay(op):
         ask("SELECT set_config('tests.tenant', 'acme', false)")
-        op.phase("first", lambda: transaction.on_commit(lambda: reach("after a commit"), using=workshop.alias))
-        reach("between steps")
-        op.call("send", workshop.send("send", lambda: reach("in a call")))
-        return op.finish(lambda: ask("SELECT current_setting('tests.tenant', true)"))
+        with suppress(OutcomeUnknown):
+            op.phase("first", lambda: transaction.on_commit(lambda: reach("after a commit"), using=workshop.alias))
+            reach("between steps")
+            op.call("send", workshop.send("send", lambda: reach("in a call")))
+            ask()
+        return op.finish(ask)
 
+    monkeypatch.setattr(steps, "hit_failpoint", reach)
     called = workshop.declare(pay)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
-    assert workshop.run(called).data == "acme"
-    assert len(workshop.sent) == 1
+    assert workshop.run(called).status == 201
+    assert (seen, len(workshop.sent)) == ({"acme"}, 1)
+
+
+@on_postgres
+def test_a_sweeper_goes_on_if_its_connection_broke_while_the_resolver_asked(workshop):
+    def pay(op):
+        op.call("send", workshop.send("send", "yes" if workshop.sent else TimeoutError()))
+        return op.finish(partial(workshop.effect, "booked"))
+
+    def resolve(record):
+        break_connection(workshop.alias)
+        return DidNotHappen()
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay, downstream_takes_keys=True, resolver=resolve))
+    workshop.lapse()
+    workshop.sweep()
+    assert workshop.effects == ["booked"]
 
 
 @pytest.mark.full

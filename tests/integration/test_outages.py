@@ -15,10 +15,12 @@ from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
+from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
 from django_idempotency.storage.postgres import PostgresStore
-from tests.support.keys import CREATED
+from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
+from tests.support.workshops import break_connection
 
 UNREACHABLE = {"PORT": "1"}
 READ_ONLY = {"server": {"default_transaction_read_only": "on"}}
@@ -92,6 +94,22 @@ def test_a_wait_that_the_server_ends_before_max_wait_does(lab, begin):
     with pytest.raises(StoreUnavailable, match="QueryCanceled"):
         begin(alias)
     owner.abandon()
+    assert connections[alias].connection is not None, "the caller may have chosen a tenant in it"
+
+
+def test_no_take_over_on_a_connection_that_django_has_opened_anew(lab, begin, monkeypatch):
+    alias, claim_and_begin = lab.session(), PostgresStore.claim_and_begin
+    scope = "auth.user:5 charge:POST"
+    Keys(alias).lapsed(new_claim(id=record_id(scope, "k"), scope=scope, key="k", mode=IdempotencyMode.LEASED))
+
+    def claim_and_lose(store, *args, **kwargs):
+        answer = claim_and_begin(store, *args, **kwargs)
+        break_connection(alias)
+        return answer
+
+    monkeypatch.setattr(PostgresStore, "claim_and_begin", claim_and_lose)
+    with pytest.raises(StoreUnavailable, match="the connection was lost"):
+        begin(alias, IdempotencyMode.LEASED).abandon()
 
 
 def test_a_table_that_was_never_migrated(lab, in_use, begin, caplog):

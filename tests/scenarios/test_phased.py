@@ -468,7 +468,8 @@ def test_a_request_without_a_key_is_protected_from_everything_but_its_repetition
     outside.answers = [TimeoutError()]
     put_up(site, way, three_lines(pay), required=False)
     lost = site.send(key=None, user=user)
-    assert (lost.status_code, problem(lost)) == (503, "outcome-unknown")
+    assert (lost.status_code, problem(lost), lost.get("Retry-After")) == (503, "outcome-unknown", None)
+    assert lost.json()["detail"].startswith("Do not repeat")
     lapse()
     assert [swept.outcome for swept in sweeping.sweep("default", limit=5)] == [SweepOutcome.FINISHED]
     assert rows() == 2

@@ -12,6 +12,7 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from rest_framework.exceptions import APIException
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.storage.connecting import own_connection
@@ -256,6 +257,19 @@ class TestGoneMeanwhile:
         assert int(response.headers["Retry-After"]) >= 1
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
+
+    def test_the_session_ends_and_the_handler_raises_a_refusal(self, site, mode):
+        """Its response is not recorded, because the exception handler did not have the session of the view."""
+
+        class Declined(APIException):
+            status_code = 402
+
+        def handle(call):
+            hang_up()
+            raise Declined
+
+        site.add(viewset(Handling(handle), {"mode": mode}))
+        assert (problem(site.send()), records()) == ("transaction-conflict", 0)
 
     def test_the_session_ends_before_that_of_the_browser_is_saved(self, site, settings):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
