@@ -14,6 +14,7 @@ from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
+from inspect import signature
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from django.db import connections
@@ -77,6 +78,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         run = task.run
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
         task.run = wraps(run)(lambda *args, **kwargs: task._attempt(partial(run, *args, **kwargs)))
+        task.run.__signature__ = signature(run)  # That of the function has "self", even if it is bound.
         return task
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -127,8 +129,10 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
         :raises MaxRetriesExceededError: they do, or the task is eager.
         """
-        if isinstance(exc, (IdempotencyError, Reject, self.MaxRetriesExceededError)):
-            raise exc  # from autoretry_for=(Exception,): _attempt knows whether to retry, and when
+        # autoretry_for=(Exception,) and some base classes pass on every error, also what has been decided here.
+        decided = (IdempotencyError, Reject, self.MaxRetriesExceededError)
+        if exc is not None and (isinstance(exc, decided) or exc is self.request.get(_SENT)):
+            raise exc
         return self._retry(*args, exc=exc, **options)
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:

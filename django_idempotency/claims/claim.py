@@ -199,8 +199,8 @@ class Claim:
             if isinstance(error, IdempotencyError):
                 error.record_id = self.row.id
             if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:
-                # A sweeper finishes this operation, and a retry would begin another one.
-                error.detail, error.retry_after = "Do not repeat the request: it may be executed twice then.", None
+                # A sweeper may finish this operation, and a retry would begin another one.
+                error.detail, error.retry_after = "Do not repeat the request unless you know that it has failed.", None
             raise
         finally:
             current_claim.set(self._outer)

@@ -300,7 +300,8 @@ def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
 
 def looks_like_json(form: bytes) -> bool:
     """Return ``True`` if a form may be JSON. curl and jQuery call any body a form, and many views do not mind."""
-    return form.lstrip(b"[ \t\r\n").startswith((b"{", b'"'))
+    form = form.strip()
+    return form[:1] + form[-1:] in (b"{}", b"[]")
 
 
 class _Rewindable(Protocol):

@@ -6,6 +6,7 @@ import importlib
 import sys
 import time
 from datetime import datetime, timedelta, timezone
+from inspect import signature
 from queue import Empty
 from unittest.mock import Mock, patch
 from uuid import uuid4
@@ -247,6 +248,26 @@ class TestDelivery:
         with pytest.raises(Retry):
             worker.work()
         assert worker.next().headers["tenant"] == "acme"
+
+    def test_a_base_class_that_retries_after_any_error_sends_no_second_message(self, worker):
+        class Stubborn(DjangoTask):
+            def __call__(self, *args):
+                try:
+                    return self.run(*args)
+                except Exception as error:
+                    raise self.retry(exc=error) from error
+
+        worker.declare(raising(InProgress()), "caught", base=type("Base", (IdempotentTask, Stubborn), {})).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+        worker.next()
+        with pytest.raises(Empty):
+            worker.next()
+
+    def test_other_packages_see_the_parameters_of_a_bound_task(self, worker):
+        """celery-once makes its lock of them, and would drop the messages of other orders."""
+        task = worker.declare(lambda self, order: None, "inspected", bind=True)
+        assert list(signature(task.run).parameters) == ["order"]
 
     def test_a_retry_that_is_no_json_is_not_tried_for_ever(self, worker):
         options = {"bind": True, "autoretry_for": (Exception,)}
