@@ -28,6 +28,7 @@ from .recovery import sweeping
 from .retention import coverage, pruning
 from .storage import store_for
 from .storage.connecting import drop_if_broken
+from .storage.transactions import within_test_case
 
 try:
     from celery import Task, shared_task
@@ -88,15 +89,16 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
         run = super().__call__ if is_prepared else self.run
         # Copies: Celery sends the arguments again with a retry, and the function may change them.
-        result = run(*deepcopy(args), **deepcopy(kwargs))
+        result = self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
         return result_of(result) if isinstance(result, Answer) else result
 
-    def _attempt(self, run: Callable[[], _Result]) -> _Result:
+    def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
         """Run the function, and retry the task if its key is refused for now."""
         try:
             return run()
         except IdempotencyError as error:
-            if error.retry_after is None:
+            # The transaction of a base class could roll back the message, so __call__ sends it then.
+            if error.retry_after is None or (not is_outermost and _is_in_transaction()):
                 raise
             if sent := self.request.get(_SENT):
                 raise sent from None  # An operation has called retry(). A second message would double them each round.
@@ -160,6 +162,10 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             raise _reject(error.reason) from error
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
+
+
+def _is_in_transaction() -> bool:
+    return any(each.in_atomic_block and not within_test_case(each) for each in connections.all(initialized_only=True))
 
 
 def _reject(reason: object) -> Any:

@@ -16,9 +16,10 @@ from celery import Celery, Signature
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import MaxRetriesExceededError, Reject, Retry
 from django.contrib.auth.models import Group
+from django.db import transaction
 from kombu.exceptions import OperationalError
 
-from django_idempotency import functions
+from django_idempotency import IdempotencyMode, functions
 from django_idempotency.core.errors import InProgress, KeyReused, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
@@ -303,6 +304,20 @@ class TestDelivery:
         with pytest.raises(Retry):
             worker.work()
         assert Group.objects.filter(name="tests.stored").exists()
+
+    def test_nor_with_the_transaction_of_a_base_class(self, worker, monkeypatch):
+        class AtomicTask(DjangoTask):
+            @transaction.atomic
+            def __call__(self, *args):
+                return self.run(*args)
+
+        base = type("Base", (IdempotentTask, AtomicTask), {})
+        protected = once(key="{order}", name="tests.joined", mode=IdempotencyMode.ATOMIC)(raising(InProgress()))
+        worker.app.task(base=base, name="tests.joined", shared=False)(protected).delay(7)
+        monkeypatch.setattr(worker.app, "send_task", lambda name, *_, **__: Group.objects.create(name=name))
+        with pytest.raises(Retry):
+            worker.work()
+        assert Group.objects.filter(name="tests.joined").exists()
 
     def test_it_is_given_up_after_a_time_with_the_reason(self, worker):
         worker.declare(raising(InProgress()), "stuck", give_up_after=timedelta(seconds=4)).delay(7)
