@@ -129,7 +129,7 @@ def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
         text=True,
         timeout=PATIENT,
     )
-    assert re.search(r"^  in flight +2,", status.stdout, re.MULTILINE), status
+    assert re.search(r"^  held +1\n  stale +0\n  needs review +1$", status.stdout, re.MULTILINE), status
     assert re.search(r"^  needs review +1$", status.stdout, re.MULTILINE), status
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=PATIENT)

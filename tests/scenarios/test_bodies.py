@@ -38,8 +38,10 @@ class Untouched(io.RawIOBase):
 def send_slowly_as_stranger(site):
     """Fail if the request waits for its body, or takes a connection."""
     sent = {"headers": {KEY: "a-key"}, "wsgi.input": Untouched()}
-    with patch.object(connection, "ensure_connection", side_effect=AssertionError("somebody takes a connection")):
-        return site.client(None).generic("POST", "/things/", b"{}", "application/json", **sent)
+    with patch.object(connection, "ensure_connection") as connect:
+        response = site.client(None).generic("POST", "/things/", b"{}", "application/json", **sent)
+    connect.assert_not_called()
+    return response
 
 
 class TestWhoReadsIt:
