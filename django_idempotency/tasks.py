@@ -28,7 +28,7 @@ from .recovery import sweeping
 from .retention import coverage, pruning
 from .storage import store_for
 from .storage.connecting import drop_if_broken
-from .storage.transactions import within_test_case
+from .storage.transactions import find_blocks
 
 try:
     from celery import Task, shared_task
@@ -165,7 +165,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
 
 def _is_in_transaction() -> bool:
-    return any(each.in_atomic_block and not within_test_case(each) for each in connections.all(initialized_only=True))
+    return any(map(find_blocks, connections.all(initialized_only=True)))
 
 
 def _reject(reason: object) -> Any:

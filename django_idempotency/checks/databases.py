@@ -156,13 +156,12 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
 
 def _cover(alias: str, cover: timedelta, may_create: bool, terms: Terms) -> Iterator[CheckMessage]:
     longest = max((policy.retention for policy in _on(alias, terms)), default=current().RETENTION)
+    # No check knows all functions under once. They may keep their records for longer than any view.
     if cover >= alarming_reach(current().MAX_RETENTION):
         return
-    # No check knows all functions under once. They may keep their records for longer than any view.
-    of_views = cover < alarming_reach(longest)
     left = cover - needed_reach(longest)
     short = left < timedelta(0)
-    if not of_views:
+    if cover >= alarming_reach(longest):
         then = f"Functions may keep theirs for {current().MAX_RETENTION}, and are refused without a partition."
     elif may_create:
         then = "If nobody makes more, a request has to."
