@@ -305,7 +305,7 @@ def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, mo
         with suppress(OutcomeUnknown):
             op.phase("first", lambda: transaction.on_commit(lambda: reach("after a commit"), using=workshop.alias))
             reach("between steps")
-            op.call("send", workshop.send("send", lambda: reach("in a call")))
+            op.call("send", workshop.send("send", lambda: [ask(), reach("in a call")]))
             ask()
         return op.finish(ask)
 
