@@ -136,7 +136,7 @@ def _ensure_partition(attempt: Claim) -> None:
     if coverage.is_covered(store.alias, retention):
         return
     has_caller = attempt.transactions.have_caller()
-    attempt.transactions.roll_back()
+    attempt.transactions.roll_back_to_go_on()
     try:
         coverage.make_in_emergency(store.alias, retention, has_caller=has_caller)
     except StoreUnavailable:

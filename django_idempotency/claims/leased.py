@@ -9,7 +9,6 @@ import logging
 
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import StoreUnavailable
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
 from ..storage.connecting import repeat_if_broken
@@ -94,11 +93,7 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         if answer.verdict is Verdict.CLAIMED:
             self._session = answer.session
         else:
-            driver = self.block.connection.connection
-            self.transactions.roll_back()
-            if self.block.connection.connection is not driver:
-                # Django has connected anew. After a take-over, the view would lack what was set, such as the tenant.
-                raise StoreUnavailable("the connection was lost")
+            self.transactions.roll_back_to_go_on()
         return None if answer.verdict is Verdict.WRONG_ISOLATION else answer
 
     def begin(self) -> None:

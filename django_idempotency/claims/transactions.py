@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..core.errors import BrokenTransaction
+from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
 from ..storage.transactions import (
     cannot_commit,
@@ -208,6 +208,16 @@ class RequestTransactions:
         except DatabaseFailure:
             # The connection is broken, so the database rolls back by itself.
             logger.exception("A transaction could not be rolled back. The database does so when its session ends.")
+
+    def roll_back_to_go_on(self) -> None:
+        """Roll back before the handler, which needs what the project has set in its connections, such as the tenant.
+
+        :raises StoreUnavailable: a connection was lost. Django would open another one without an error.
+        """
+        drivers = {connection: connection.connection for connection in self.connections}
+        self.roll_back()
+        if any(connection.connection is not driver for connection, driver in drivers.items()):
+            raise StoreUnavailable("the connection was lost")
 
     def end(self, reason: BaseException | None = None, last: str | None = None) -> None:
         """End the blocks as nested ``with`` statements would: after an error in one, the outer ones roll back.

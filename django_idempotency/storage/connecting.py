@@ -11,7 +11,7 @@ from typing import TypeVar
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .errors import is_out_of_reach, transient_cause
+from .errors import keeps_session
 
 Result = TypeVar("Result")
 
@@ -23,8 +23,8 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
 
 
 def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
-    """Close a connection that ``error`` may have broken. After a time-out it stays, with what the project has set."""
-    if is_out_of_reach(error) or not transient_cause(error):
+    """Close a connection that ``error`` may have broken. Otherwise it stays, with what the project has set."""
+    if not keeps_session(error):
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, and may lead to a former primary
 
 

@@ -73,6 +73,11 @@ def transient_cause(error: BaseException) -> str | None:
     return _TRANSIENT.get(sqlstate(error) or "")
 
 
+def keeps_session(error: BaseException) -> bool:
+    """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
+    return sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
+
+
 def is_out_of_reach(error: BaseException) -> bool:
     """Return ``True`` if no session could be had, or if it has ended, ``False`` otherwise."""
     state = sqlstate(error)

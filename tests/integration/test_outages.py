@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 from django.core.management import call_command
-from django.db import connections
+from django.db import connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
@@ -17,9 +17,11 @@ from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
+from django_idempotency.storage.connecting import repeat_if_broken
 from django_idempotency.storage.postgres import PostgresStore
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
+from tests.support.waiting import eventually
 from tests.support.workshops import break_connection
 
 UNREACHABLE = {"PORT": "1"}
@@ -34,7 +36,7 @@ def begin(settings):
         settings.IDEMPOTENCY = {"DATABASES": ["default", alias]}
         request = KeyedRequest("auth.user:5 charge:POST", key, Content(method="POST", principal="", body=EmptyBody()))
         policy = IdempotencyPolicy(using=alias, mode=mode, max_wait=timedelta(seconds=0.1))
-        return claim_key(request, current().resolve(policy), RequestTransactions(dict.fromkeys(atomic_requests)))
+        return claim_key(request, current().resolve(policy), RequestTransactions(dict(atomic_requests)))
 
     return begin
 
@@ -81,7 +83,7 @@ def test_while_a_claim_waits_no_other_database_is_held_up(lab, begin, monkeypatc
         return claim_and_begin(*arguments, **named)
 
     monkeypatch.setattr(PostgresStore, "claim_and_begin", watched)
-    execution = begin(alias, IdempotencyMode.LEASED, atomic_requests=[other])
+    execution = begin(alias, IdempotencyMode.LEASED, atomic_requests={other: None})
     assert open_meanwhile == [{alias}]
     assert connections[other].in_atomic_block
     execution.abandon()
@@ -110,6 +112,23 @@ def test_no_take_over_on_a_connection_that_django_has_opened_anew(lab, begin, mo
     monkeypatch.setattr(PostgresStore, "claim_and_begin", claim_and_lose)
     with pytest.raises(StoreUnavailable, match="the connection was lost"):
         begin(alias, IdempotencyMode.LEASED).abandon()
+
+
+def test_no_view_on_a_connection_that_django_has_opened_anew_to_create_a_partition(lab, begin, monkeypatch):
+    alias = lab.session()
+    monkeypatch.setattr(coverage, "is_covered", lambda *_: break_connection(alias))
+    atomic = transaction.atomic(using=alias)
+    atomic.__enter__()  # as ATOMIC_REQUESTS does; the claim ends it
+    with pytest.raises(StoreUnavailable, match="the connection was lost"):
+        begin(alias, atomic_requests={alias: atomic}).abandon()
+
+
+def test_a_session_that_a_time_limit_has_ended_is_not_used_again(lab):
+    alias = lab.session(server={"idle_in_transaction_session_timeout": "1ms"})
+    session = lab.ask("SELECT pg_backend_pid()", alias=alias)
+    lab.do("BEGIN", alias=alias)
+    eventually(lambda: not lab.ask(f"SELECT count(*) FROM pg_stat_activity WHERE pid = {session}"), "its end")
+    assert repeat_if_broken(connections[alias], lambda: lab.ask("SELECT 1", alias=alias)) == 1
 
 
 def test_a_table_that_was_never_migrated(lab, in_use, begin, caplog):
