@@ -74,6 +74,13 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 "below the decorator of the task."
             )
 
+    @classmethod
+    def add_around(cls, attr: str, around: Any) -> None:
+        """:raises TypeError: Celery would put the annotation in the place of the function's outermost decorator."""
+        if attr == "run":
+            raise TypeError(f'The annotation "@run" would remove @once from {cls.name}. Annotate "@__call__" instead.')
+        super().add_around(attr, around)
+
     def __new__(cls, *_: Any, **__: Any) -> Self:
         task = object.__new__(cls)
         run = task.run

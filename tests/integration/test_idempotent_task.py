@@ -405,3 +405,21 @@ def test_a_task_without_a_key_is_refused(worker):
 def test_a_message_with_wrong_arguments_is_refused_where_it_is_sent(worker):
     with pytest.raises(TypeError, match="missing 1 required positional argument: 'order'"):
         worker.declare(lambda order: order, "checked").delay()
+
+
+def test_an_annotation_that_would_remove_the_key_is_refused(worker):
+    worker.app.conf.task_annotations = {"tests.annotated": {"@run": Mock()}}
+    with pytest.raises(TypeError, match='Annotate "@__call__" instead'):
+        worker.declare(lambda order: order, "annotated", lazy=False)
+
+
+@pytest.mark.django_db
+def test_an_annotation_of_the_call_runs_for_each_message(worker):
+    seen = []
+    annotation = {"@__call__": lambda call: lambda *args: seen.append("message") or call(*args)}
+    worker.app.conf.task_annotations = {"tests.timed": annotation}
+    task = worker.declare(lambda order: seen.append("effect"), "timed")
+    for _ in range(2):
+        task.delay(7)
+        worker.work()
+    assert seen == ["message", "effect", "message"]
