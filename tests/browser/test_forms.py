@@ -167,7 +167,7 @@ def test_a_function_of_the_page_may_have_the_same_name_as_one_of_the_script(brow
 
 
 def test_a_script_of_the_page_sends_the_form_again_after_a_change(browser):
-    browser.open("/thank/?by_script&without_form")
+    browser.open("/thank/?by_script&without_form&elements")
     for name in ("one", " more"):
         fill_in(browser, name)
         browser.one("button").click()

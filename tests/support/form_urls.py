@@ -86,6 +86,7 @@ addEventListener("DOMContentLoaded", () => {
 """,
     "createKey": '<script>function createKey() { return "of the page"; }</script>',
     "without_form": '<div><input type="hidden" name="idempotency_key"></div>',
+    "elements": '<input name="elements" form="form">',
     "file": '<input type="file" name="receipt" form="form">',
     "captcha": """
 <textarea name="g-recaptcha-response" form="form" hidden></textarea>

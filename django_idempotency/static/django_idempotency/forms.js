@@ -27,7 +27,7 @@
   function keepKey(field, names) {
     const { form } = field;
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
-    const buttons = new Map([...form.elements].map((element) => [element, describeButton(element)]));
+    const buttons = new Map([...findElements(form)].map((element) => [element, describeButton(element)]));
     let sentBy = null;
     let lastClick = null;
     let unchanged = null;
@@ -88,15 +88,20 @@
   // A captcha changes these by itself. The server does not compare them either.
   const TOKENS = ["g-recaptcha-response", "h-captcha-response"];
 
+  function findElements(form) {
+    // If a field has the name "elements", then form.elements is that field.
+    return Reflect.get(HTMLFormElement.prototype, "elements", form);
+  }
+
   function readHidden(form) {
     const isToken = ({ name }) => ["idempotency_key", "csrfmiddlewaretoken"].includes(name);
-    const hidden = [...form.elements].filter((element) => element.type === "hidden" && !isToken(element));
+    const hidden = [...findElements(form)].filter((element) => element.type === "hidden" && !isToken(element));
     return JSON.stringify(hidden.map(({ name, value }) => [name, value]));
   }
 
   function readContent(form) {
     // A person cannot change a hidden field, but a script can do so all the time, such as with a price or a countdown.
-    const isOfPerson = (name) => !TOKENS.includes(name) && form.elements[name]?.type !== "hidden";
+    const isOfPerson = (name) => !TOKENS.includes(name) && findElements(form).namedItem(name)?.type !== "hidden";
     const fields = [...new FormData(form)].filter(([name]) => isOfPerson(name));
     // A field without a file has an empty one, whose time is the current one each time.
     const modifiedAt = (value) => value.name && value.lastModified;
