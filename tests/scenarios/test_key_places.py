@@ -176,6 +176,7 @@ def test_json_that_its_client_calls_a_form(site):
     assert site.send(None, EVENT, content_type=form).json() == EVENT
     assert problem(site.send(None, EVENT | {"amount": 6}, content_type=form)) == "key-reused"
     assert problem(site.send(None, b"[0].amount=5&id=evt_1", content_type=form)) == "key-reused", "this is a form"
+    assert problem(site.send(None, json.dumps(EVENT).encode("utf-16-le"), content_type=form)) == "key-reused"
 
 
 def test_the_key_of_a_multipart_form_that_django_does_not_parse(site):
