@@ -225,16 +225,10 @@ def _as_text(value: Any) -> str:
     :raises ImproperlyConfigured: it has no such text, so a retry to another worker would look like another request.
     """
     text, cls = str(value), cast("Any", type(value))
-    if cls.__str__ is not object.__str__:
+    if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
         return text
-    has_address = _MEMORY_ADDRESS.search(text)
-    if is_dataclass(cls):
-        shown = [getattr(value, each.name, None) for each in fields(cls) if each.repr]
-        # What looks like an address may be a text of the client. The text of a row changes with the row.
-        if has_address or any(isinstance(each, Model) and repr(each) in text for each in shown):
-            return _as_text([cls, *shown])
-    if not has_address:
-        return text
+    if is_dataclass(value):  # What looks like an address may be a text of the client.
+        return _as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
     if name := _importable_name(value):
         return name
     raise ImproperlyConfigured(

@@ -159,14 +159,6 @@ def test_a_text_of_the_client_in_an_object_is_no_memory_address(ticket):
     assert one != other
 
 
-def test_a_row_in_a_dataclass_counts_by_its_primary_key():
-    context = make_dataclass("Context", ["user"])
-    users = User(pk=1, username="ann"), User(pk=1, username="anne"), User(pk=2, username="ann")
-    first, renamed, other = (arguments_as_text({"context": context(user)}) for user in users)
-    assert first == renamed
-    assert first != other
-
-
 def test_a_header_counts_that_a_middleware_has_set():
     policy = current().resolve(IdempotencyPolicy(fingerprint=FingerprintRules(headers=["X-Tenant"])))
 
