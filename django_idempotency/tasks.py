@@ -140,8 +140,10 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         """
         # autoretry_for=(Exception,) and some base classes pass on every error, also what has been decided here.
         decided = (IdempotencyError, Reject, self.MaxRetriesExceededError)
-        if exc is not None and (isinstance(exc, decided) or exc is self.request.get(_SENT)):
+        if exc is not None and isinstance(exc, decided):
             raise exc
+        if sent := self.request.get(_SENT):
+            raise sent  # A second message would double them each round.
         return self._retry(*args, exc=exc, **options)
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
@@ -151,7 +153,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         waited = headers.pop(_WAITED, 0.0)
         if isinstance(exc, IdempotencyError):
             # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
-            options["countdown"] = max(options["countdown"], min(waited / 4, _LONGEST_PAUSE))
+            # Quorum queues refuse less than a second.
+            options["countdown"] = max(1.0, options["countdown"], min(waited / 4, _LONGEST_PAUSE))
         # Otherwise, the project limits these retries by their number.
         if isinstance(exc, IdempotencyError) or options.get("max_retries", self.max_retries) is None:
             if waited > self.give_up_after.total_seconds():
@@ -177,7 +180,8 @@ def _is_in_transaction() -> bool:
 
 def _reject(reason: object) -> Any:
     """Return what to raise if a retry could not be sent. The work may depend on the present message alone."""
-    return Reject(reason, requeue=not isinstance(reason, EncodeError))  # which would fail again, without a pause
+    is_malformed = isinstance(reason, AttributeError | EncodeError | TypeError | ValueError)
+    return Reject(reason, requeue=not is_malformed)  # It would fail again, without a pause.
 
 
 _SENT = "idempotency_retry"

@@ -277,6 +277,33 @@ class TestDelivery:
             worker.work()
         assert not rejected.value.requeue
 
+    def test_nor_is_one_whose_countdown_is_the_text_of_a_header(self, worker):
+        worker.declare(lambda self, order: self.retry(countdown="60"), "textual", bind=True, max_retries=3).delay(7)
+        with pytest.raises(Reject) as rejected:
+            worker.work()
+        assert not rejected.value.requeue
+
+    def test_a_pause_is_long_enough_for_a_quorum_queue(self, worker):
+        worker.declare(raising(InProgress(0.2)), "brief").delay(7)
+        with pytest.raises(Retry) as again:
+            worker.work()
+        assert again.value.when == 1
+
+    def test_a_base_class_that_retries_without_the_error_sends_no_second_message(self, worker):
+        class Retrying(IdempotentTask):
+            def __call__(self, *args, **kwargs):
+                try:
+                    return super().__call__(*args, **kwargs)
+                except Exception as error:
+                    raise self.retry(countdown=1) from error
+
+        worker.declare(raising(InProgress()), "blanket", base=Retrying).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+        worker.next()
+        with pytest.raises(Empty):
+            worker.next()
+
     def test_waiting_is_none_of_the_retries_that_the_project_allows(self, worker):
         worker.declare(raising(InProgress()), "waiting", max_retries=1).delay(7)
         for _ in range(3):
