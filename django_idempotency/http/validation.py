@@ -120,8 +120,12 @@ def _bases_after(method: MethodType) -> tuple[type, ...]:
     """
     classes = type(method.__self__).__mro__
     for position, cls in enumerate(classes, start=1):
+        layers = [*layers_of(vars(cls).get(method.__name__))]
+        inherited = (getattr(base, method.__name__, None) for base in cls.__bases__)
+        if any(own_attribute(each, "idempotency_policy") and each in layers for each in inherited):
+            continue  # A decorator of this subclass is around the protection of its base.
         # Not "is": monitoring, such as Datadog's, puts proxies in the place of methods.
-        if any(layer == method.__func__ for layer in layers_of(vars(cls).get(method.__name__))):
+        if any(layer == method.__func__ for layer in layers):
             return classes[position:]
     return classes
 

@@ -186,3 +186,19 @@ def test_under_wsgi_a_request_does_not_run_in_the_event_loop_of_another_one():
     with ThreadPoolExecutor(1) as workers:
         async_to_sync(guarded)(True)
     assert len(set(loops)) == 2
+
+
+def test_a_subclass_of_a_protected_view_may_check_access_by_a_decorator(site):
+    @idempotent_view
+    class Order(View):
+        def post(self, request):
+            return HttpResponse(effect().memo, status=201)
+
+    @method_decorator(login_required, name="dispatch")
+    class OrderOfMember(Order):
+        pass
+
+    site.add(OrderOfMember.as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, site.send(user=None).status_code, rows()) == (201, 302, 1)
