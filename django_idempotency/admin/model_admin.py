@@ -70,9 +70,11 @@ class IdempotentModelAdmin(_ModelAdmin):
                 index = reverse("admin:index", current_app=self.admin_site.name)
                 was_gone = action == "change" and response.get("Location") == index
                 if "Location" in response and not was_gone:
-                    # The browser may have dropped the first response, and the message in it.
-                    text = gettext("The form was sent more than once. The %(name)s was saved the first time only.")
-                    self.message_user(request, text % {"name": self.opts.verbose_name}, messages.SUCCESS)
+                    # The browser may have dropped the first response, and its message, which may have been an error.
+                    text = gettext(
+                        "The form was sent more than once, and processed the first time only. Check the %(name)s."
+                    )
+                    self.message_user(request, text % {"name": self.opts.verbose_name}, messages.WARNING)
             return response
 
         return check_replay

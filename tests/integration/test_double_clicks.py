@@ -119,7 +119,7 @@ class TestAdmin:
             for _ in range(2)
         ]
         assert "was added successfully" in told[0][0]
-        assert told[1][-1] == "The form was sent more than once. The group was saved the first time only."
+        assert told[1][-1] == "The form was sent more than once, and processed the first time only. Check the group."
 
     @pytest.mark.full
     def test_nobody_is_told_that_an_object_was_saved_that_was_gone(self, browser):
