@@ -235,11 +235,48 @@ def test_somebody_goes_back_to_a_list_without_the_row_that_was_first(browser):
         browser.driver.back()
 
 
-def test_somebody_goes_back_to_a_list_with_another_row_at_the_top(browser):
+@pytest.mark.parametrize("page", ["/rows/", "/rows/?by_button"])
+def test_somebody_goes_back_to_a_list_with_another_row_at_the_top(browser, page):
     Group.objects.create(name="one")
-    browser.open("/rows/")
+    browser.open(page)
     browser.follow(browser.one("button"))
     browser.driver.back()
     assert len(browser.all("button")) == 2
     browser.follow(browser.all("button")[-1])
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 2)
+
+
+def test_somebody_goes_back_to_a_list_of_which_one_row_is_left(browser):
+    Group.objects.bulk_create([Group(name="one"), Group(name="two")])
+    browser.open("/rows/")
+    browser.follow(browser.all("button")[-1])
+    Group.objects.exclude(name="one").delete()
+    browser.driver.back()
+    browser.follow(browser.one("button"))
+    assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
+
+
+@pytest.mark.parametrize("script", ["own_state", "old_browser", "submit"])
+def test_a_page_that_is_fetched_anew_gets_its_key_back(browser, script):
+    browser.open(f"/thank/?hurried&{script}")
+    fill_in(browser)
+    browser.follow(browser.one("button"))
+    browser.ask("window.isLeft = true; history.back()")
+    browser.arrive()
+    assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
+
+
+def test_a_script_stops_only_the_first_click_and_sends_the_form_without_its_button(browser):
+    browser.open("/thank/")
+    fill_in(browser)
+    stopping = """
+        arguments[0].outerHTML = "<button name=buy>Buy</button>";
+        document.querySelector("button").addEventListener("click", (event) => {
+          event.preventDefault();
+          event.target.form.requestSubmit();
+        }, { once: true });
+    """
+    browser.ask(stopping, browser.one("button"))
+    click_until_another_page_comes(browser, "button")
+    eventually(Group.objects.exists, "one of the clicks takes effect")
+    assert Group.objects.count() == 1

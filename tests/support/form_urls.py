@@ -84,6 +84,16 @@ addEventListener("DOMContentLoaded", () => {
 });
 </script>
 """,
+    "own_state": '<script>history.replaceState(null, "")</script>',
+    "old_browser": "<script>window.navigation = undefined</script>",
+    "submit": """
+<script>
+document.querySelector("button").addEventListener("click", (event) => {
+  event.preventDefault();
+  event.target.form.submit();
+});
+</script>
+""",
     "createKey": '<script>function createKey() { return "of the page"; }</script>',
     "without_form": '<div><input type="hidden" name="idempotency_key"></div>',
     "elements": '<input name="elements" form="form">',
@@ -161,7 +171,10 @@ def queue(request):
 @never_cache
 def rows(request):
     """Has a form for each group, with the same address. What a form adds is the first row afterwards."""
-    return TemplateResponse(request, engines["django"].from_string(ROWS), {"groups": Group.objects.order_by("-pk")})
+    page = ROWS
+    if "by_button" in request.GET:
+        page = ROWS.replace("><button>", ">").replace('input type="hidden"', "button")
+    return TemplateResponse(request, engines["django"].from_string(page), {"groups": Group.objects.order_by("-pk")})
 
 
 @idempotent_view(key=from_form)

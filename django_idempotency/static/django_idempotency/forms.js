@@ -7,45 +7,46 @@
   function keepKeys() {
     // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
     const [visit] = performance.getEntriesByType("navigation");
-    if (visit?.type !== "back_forward" && history.state) {
-      const others = Object.entries(history.state).filter(([name]) => !name.startsWith("idempotencyKey "));
-      history.replaceState(Object.fromEntries(others), "");
+    if (visit?.type !== "back_forward" && readSent()) {
+      writeSent({});
     }
     // A key outside a form belongs to a script, such as that of htmx.
     const fields = [...document.querySelectorAll("form input[name=idempotency_key]")];
-    const actions = fields.map(({ form }) => `idempotencyKey ${form.getAttribute("action") ?? ""}`);
-    // In a list with a form for each row, rows come and go. A hidden field may have the number of the row.
-    const rows = fields.map(({ form }, index) => `${actions[index]} ${readHidden(form)}`);
-    fields.forEach((field, index) => {
-      const row = `${rows[index]} ${rows.slice(0, index).filter((other) => other === rows[index]).length}`;
-      // Then it is the same form, although a hidden field may have another value, such as the current time.
-      const isOnlyOne = actions.indexOf(actions[index]) === actions.lastIndexOf(actions[index]);
-      keepKey(field, isOnlyOne ? [actions[index], row] : [row]);
+    const descriptions = fields.map(({ form }) => describeForm(form));
+    const all = descriptions.flat();
+    descriptions.forEach(([exact, ...rough], index) => {
+      const position = descriptions.slice(0, index).filter(([other]) => other === exact).length;
+      const unambiguous = rough.filter((each) => all.indexOf(each) === all.lastIndexOf(each));
+      keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
     });
+  }
+
+  // Returns what a form can be recognised by, from exact to rough. The rows of a list may differ only in a button or a
+  // hidden field. But the same form may come back with another button, or with the current time in a hidden field.
+  function describeForm(form) {
+    const action = form.getAttribute("action") ?? "";
+    const hidden = readHidden(form);
+    const buttons = [...findElements(form)].filter(({ type }) => type === "submit").map(describeButton);
+    return [[action, hidden, buttons], [action, hidden], [action]].map(hash);
   }
 
   function keepKey(field, names) {
     const { form } = field;
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
     const buttons = new Map([...findElements(form)].map((element) => [element, describeButton(element)]));
-    let sentBy = null;
-    let lastClick = null;
+    const before = names.map((name) => readSent()?.[name]).find(Boolean);
+    field.value = before?.key ?? field.value;
+    let isSent = Boolean(before);
+    let sentBy = before?.button;
     let unchanged = null;
     let isTouched = false;
-
-    const [visit] = performance.getEntriesByType("navigation");
-    const before = visit?.type === "back_forward" && history.state?.[names[0]];
-    if (before) {
-      field.value = before.key;
-      sentBy = before.button;
-    }
 
     // Another content is another order only if a person has changed it. Scripts do so too: an editor fills in its field
     // when the form is sent, and a captcha has another token each time. So remember what is there when the person
     // begins.
     const rememberContent = ({ target, key }) => {
       const isSending = key === "Enter" || target.closest?.("button, input")?.type === "submit";
-      if (sentBy !== null && !isSending) {
+      if (isSent && !isSending) {
         unchanged ??= readContent(form);
       }
     };
@@ -57,32 +58,68 @@
     addEventListener("input", ({ isTrusted }) => (isTouched ||= isTrusted), { capture: true });
     addEventListener("blur", () => (isTouched ||= document.activeElement?.tagName === "IFRAME"));
 
-    const updateKey = (event) => {
-      const { submitter } = event;
-      // A script may stop the form, such as for a captcha, and then send it by requestSubmit() without the button.
-      const isResumed = !submitter && lastClick?.defaultPrevented;
-      const button = isResumed ? sentBy : (buttons.get(submitter) ?? describeButton(submitter));
-      lastClick = submitter ? event : lastClick;
+    const rememberKey = () => {
+      const sent = { key: field.value, button: sentBy };
+      writeSent({ ...readSent(), ...Object.fromEntries(names.map((name) => [name, sent])) });
+    };
+
+    const updateKey = ({ submitter }) => {
+      // A script may stop a click, such as for a captcha, and then send the form without saying by which button.
+      const button = submitter ? (buttons.get(submitter) ?? describeButton(submitter)) : sentBy;
       const isChanged = isTouched && unchanged !== null && unchanged !== readContent(form);
-      if (sentBy !== null && (isChanged || button !== sentBy)) {
+      if (isChanged || (sentBy && button !== sentBy)) {
         field.value = createKey();
       }
+      isSent = true;
       sentBy = button;
       unchanged = null;
       isTouched = false;
-      const sent = { key: field.value, button };
-      history.replaceState({ ...history.state, ...Object.fromEntries(names.map((name) => [name, sent])) }, "");
+      rememberKey();
     };
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
+    form.addEventListener("formdata", rememberKey); // the only event of form.submit()
+  }
+
+  // The keys that were sent belong to an entry of the history. Its state is only the second choice, because the scripts
+  // of many pages replace it.
+  const nameEntry = () => `idempotencyKeys ${navigation.currentEntry.key}`;
+
+  function readSent() {
+    try {
+      return history.state?.idempotencyKeys ?? JSON.parse(sessionStorage.getItem(nameEntry()));
+    } catch {
+      return null; // The browser has no Navigation API, or forbids the storage.
+    }
+  }
+
+  function writeSent(sent) {
+    if (history.state?.idempotencyKeys || !store(sent)) {
+      history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
+    }
+  }
+
+  function store(sent) {
+    try {
+      sessionStorage.setItem(nameEntry(), JSON.stringify(sent));
+      return true;
+    } catch {
+      return false; // as above, or the storage is full
+    }
+  }
+
+  // FNV-1a. Hidden fields may be large or secret, so they are not stored.
+  function hash(value) {
+    const mix = (sum, byte) => Math.imul(sum ^ byte, 0x01000193);
+    return new TextEncoder().encode(JSON.stringify(value)).reduce(mix, 0x811c9dc5);
   }
 
   // These buttons of the admin choose the next page. What one of them has saved is not saved again by another.
   const SAVES = ["_save", "_addanother", "_continue"];
 
   function describeButton(button) {
-    const choice = button?.name && !SAVES.includes(button.name) ? [button.name, button.value] : [];
-    return JSON.stringify([...choice, button?.getAttribute("formaction")]);
+    const choice = button.name && !SAVES.includes(button.name) ? [button.name, button.value] : [];
+    return JSON.stringify([...choice, button.getAttribute("formaction")]);
   }
 
   // A captcha changes these by itself. The server does not compare them either.
@@ -96,7 +133,7 @@
   function readHidden(form) {
     const isToken = ({ name }) => ["idempotency_key", "csrfmiddlewaretoken"].includes(name);
     const hidden = [...findElements(form)].filter((element) => element.type === "hidden" && !isToken(element));
-    return JSON.stringify(hidden.map(({ name, value }) => [name, value]));
+    return hidden.map(({ name, value }) => [name, value]);
   }
 
   function readContent(form) {
