@@ -8,14 +8,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextvars import Context, copy_context
+from contextvars import Context, ContextVar, copy_context
 from types import MethodType
 from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
+from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
+from ..conf import current
+from ..core.policy import SAFE_METHODS, IdempotencyPolicy
+from ..core.states import IdempotencyMode
 from .layers import layers_of
+from .requests import has_key
+
+_overdue: ContextVar[asyncio.Future[None]] = ContextVar("django_idempotency_overdue")
+"""Is done when the view of a cancelled request has had its time."""
 
 
 def is_async(view: Any) -> bool:
@@ -27,10 +35,27 @@ def is_async(view: Any) -> bool:
     return any(getattr(method.__self__, "view_is_async", False) for method in methods)
 
 
+def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
+    """Return ``False`` if the view will run without a claim, ``True`` otherwise.
+
+    It is simply awaited then, so that it ends if its client hangs up, and its tasks can outlive it.
+    """
+    if request.method in SAFE_METHODS:
+        return False
+    resolved = current().resolve(policy)
+    return (request.method or "").upper() in resolved.methods and (
+        has_key(request, elsewhere=resolved.key is not None)
+        or (resolved.required and not current().OBSERVE_ONLY)
+        or resolved.mode is IdempotencyMode.PHASED
+    )
+
+
 def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., HttpResponseBase]:
     """Return a function that runs ``view`` in the event loop, while its thread waits for the queries of the view."""
 
     async def run(*args: Any, **kwargs: Any) -> HttpResponseBase:
+        task: Any = asyncio.current_task()
+        _overdue.get().add_done_callback(lambda _: task.cancel())
         return await view(*args, **kwargs)
 
     def wait(*args: Any, **kwargs: Any) -> HttpResponseBase:
@@ -40,24 +65,33 @@ def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., H
     return wait
 
 
-def to_async(view: Callable[..., HttpResponseBase]) -> Callable[..., Awaitable[HttpResponseBase]]:
-    """Return a view that runs ``view`` in the thread of its request, and always to its end.
+def to_async(
+    view: Callable[..., HttpResponseBase], policy: IdempotencyPolicy
+) -> Callable[..., Awaitable[HttpResponseBase]]:
+    """Return a view that runs ``view`` in the thread of its request, and waits for its end.
 
     If a client hangs up, Django cancels the request. That must not end the view halfway, nor the thread that it needs.
+    But a view that hangs would keep its connection for ever, so it gets the cancellation one lease later.
     """
     in_thread = sync_to_async(view)
 
-    async def run(*args: Any, **kwargs: Any) -> tuple[HttpResponseBase, Context]:
+    async def run(overdue: asyncio.Future[None], /, *args: Any, **kwargs: Any) -> tuple[HttpResponseBase, Context]:
+        _overdue.set(overdue)
         return await in_thread(*args, **kwargs), copy_context()
 
     async def to_the_end(*args: Any, **kwargs: Any) -> HttpResponseBase:
-        task = asyncio.ensure_future(run(*args, **kwargs))
-        cancelled = None
+        loop = asyncio.get_running_loop()
+        overdue = loop.create_future()
+        task = loop.create_task(run(overdue, *args, **kwargs))
+        cancelled, timer = None, None
         while not task.done():
             try:
                 await asyncio.wait([task])
             except asyncio.CancelledError as error:
                 cancelled = error
+                timer = timer or loop.call_later(current().resolve(policy).lease.total_seconds(), overdue.cancel)
+        if timer is not None:
+            timer.cancel()
         # An error of the view comes before the cancellation, so that Django logs it.
         response, context = task.result()
         if cancelled is not None:

@@ -7,6 +7,7 @@ from functools import partial, update_wrapper
 from inspect import unwrap
 from typing import Any, TypeVar, overload
 
+from asgiref.sync import sync_to_async
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 from django.utils.decorators import method_decorator
@@ -16,13 +17,11 @@ from ..conf import current
 from ..core.errors import IdempotencyError
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
 from ..core.scope import endpoint_name
-from ..core.states import IdempotencyMode
-from .asynchronous import is_async, to_async, to_sync
+from .asynchronous import is_async, needs_thread, to_async, to_sync
 from .atomic_requests import leads_to, transactions_of
 from .exchange import Exchange, KeySource
 from .layers import dotted_path, layers_of
 from .problems import problem_response
-from .requests import has_key
 from .validation import class_of, validate_name, validate_view
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
@@ -95,18 +94,16 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
 
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:
-    in_thread = to_async(_guard(to_sync(view), named, policy))
-    refuse_or_count = to_async(_guard(lambda *_, **__: None, named, policy))
+    in_thread = to_async(_guard(to_sync(view), named, policy), policy)
+    refuse_or_count = sync_to_async(_guard(lambda *_, **__: None, named, policy))
 
     async def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
+        if needs_thread(request, policy):
+            return await in_thread(request, *args, **kwargs)
         if request.method not in SAFE_METHODS:
-            resolved = current().resolve(policy)
-            if has_key(request, elsewhere=resolved.key is not None) or resolved.mode is IdempotencyMode.PHASED:
-                return await in_thread(request, *args, **kwargs)
             refusal: HttpResponseBase | None = await refuse_or_count(request)
             if refusal is not None:
                 return refusal
-        # Without a claim, the view needs no thread. It ends if its client hangs up, and its tasks can outlive it.
         return await view(request, *args, **kwargs)
 
     return guarded

@@ -9,7 +9,7 @@ from functools import lru_cache, partial, wraps
 from inspect import isasyncgenfunction
 from typing import Any, TypeVar, overload
 
-from asgiref.sync import iscoroutinefunction
+from asgiref.sync import iscoroutinefunction, sync_to_async
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
@@ -20,7 +20,7 @@ from ninja.utils import contribute_operation_callback
 
 from ..conf import current
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
-from ..http.asynchronous import to_async
+from ..http.asynchronous import needs_thread, to_async
 from ..http.atomic_requests import transactions_of
 from ..http.layers import dotted_path
 from ..http.openapi import PROBLEM, add_contract
@@ -89,13 +89,21 @@ def _guard(run: Any, name: str, policy: IdempotencyPolicy) -> Any:
         raise TypeError(f"@idempotent on {name}: a key has no effect on {', '.join(operation.methods)}.")
     _refuse_access_control(operation.view_func, name)
 
-    @wraps(run)
-    def guarded(request: HttpRequest, **arguments: Any) -> HttpResponseBase:
+    def create_guard(request: HttpRequest, arguments: dict[str, Any]) -> Guard:
         _refuse_access_control(operation.view_func, name)  # add_decorator() of a router comes after the declaration
         transactions = transactions_of(request, lambda callback: operation in find_operations(callback))
-        return Guard(name, policy, request, arguments, transactions).run(operation)
+        return Guard(name, policy, request, arguments, transactions)
 
-    result: Any = wraps(run)(to_async(guarded)) if operation.is_async else guarded
+    def guarded(request: HttpRequest, **arguments: Any) -> HttpResponseBase:
+        return create_guard(request, arguments).run(operation)
+
+    async def guarded_async(request: HttpRequest, **arguments: Any) -> HttpResponseBase:
+        if needs_thread(request, policy):
+            return await to_async(guarded, policy)(request, **arguments)
+        guard = await sync_to_async(create_guard)(request, arguments)
+        return await guard.await_without_claim(operation)
+
+    result: Any = wraps(run)(guarded_async if operation.is_async else guarded)
     result.idempotency_policy = policy  # for the system checks
     return result
 
@@ -126,7 +134,10 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
     if not resolved.methods.issuperset(operation.methods):
         return  # Ninja describes all methods of an operation at once, and some are not protected.
     extra = deepcopy(operation.openapi_extra or {})
-    responses = extra.setdefault("responses", {})
+    # Ninja has numbers, and "409" beside 409 would be one name twice in the JSON.
+    responses = extra["responses"] = {
+        int(status) if str(status).isdigit() else status: each for status, each in extra.get("responses", {}).items()
+    }
     for status in operation.response_models:
         if isinstance(status, int):  # not the ellipsis, which stands for all others
             responses.setdefault(status, {})

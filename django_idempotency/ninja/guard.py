@@ -6,7 +6,7 @@ validated. Ninja has no public hook there, so this module replaces the private `
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -64,9 +64,24 @@ class Guard:
 
     def run(self, operation: Operation) -> HttpResponseBase:
         """Run the operation, and return the response to send."""
+        return self._respond(lambda: self._run_guarded(operation))
+
+    async def await_without_claim(self, operation: Operation) -> HttpResponseBase:
+        """Run an asynchronous operation for a request that is only counted."""
+        run_checks: Any = operation._run_checks  # noqa: SLF001 - see above
+
+        async def await_checks_and_count(request: HttpRequest) -> HttpResponseBase | None:
+            return await run_checks(request) or await sync_to_async(self._respond)(lambda: self._claim(operation))
+
+        counted: Any = copy(operation)
+        counted._run_checks = await_checks_and_count  # noqa: SLF001
+        response: HttpResponseBase = await type(counted).run(counted, self._request, **self._arguments)
+        return response
+
+    def _respond(self, handle: Callable[[], Any]) -> HttpResponseBase:
         try:
             with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
-                return self._exchange.finish(self._run_guarded(operation), self._exception)
+                return self._exchange.finish(handle(), self._exception)
         except IdempotencyError as error:
             if not self._exchange.is_in_charge:
                 raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import itertools
 from datetime import timedelta
@@ -21,7 +22,7 @@ from ninja.decorators import decorate_view
 from ninja.errors import HttpError, ValidationError
 from ninja.operation import Operation
 from ninja.security import APIKeyHeader, django_auth
-from ninja.testing import TestClient
+from ninja.testing import TestAsyncClient, TestClient
 from ninja.throttling import AuthRateThrottle
 
 from django_idempotency.checks import check_views
@@ -530,3 +531,31 @@ def test_a_decorator_above_sees_that_a_function_is_asynchronous():
     async def pay(request): ...
 
     assert inspect.iscoroutinefunction(idempotent(endpoint="pay")(pay))
+
+
+@pytest.mark.parametrize("is_observed", [False, True])
+def test_an_asynchronous_operation_without_a_claim_runs_in_the_task_of_its_request(settings, is_observed):
+    """So a time limit ends it, and the tasks that it starts can outlive it."""
+    settings.IDEMPOTENCY = {"OBSERVE_ONLY": is_observed}
+    router = Router()
+
+    @router.post("/pay")
+    @idempotent(endpoint="pay", required=is_observed)
+    async def pay(request):
+        return id(asyncio.current_task())
+
+    async def send():
+        assert (await TestAsyncClient(router).post("/pay")).json() == id(asyncio.current_task())
+
+    asyncio.run(send())
+
+
+def test_a_response_that_the_project_describes_under_a_string_is_kept(site):
+    api, _ = add_api(site)
+
+    @api.post("/pay", openapi_extra={"responses": {"409": {"description": "Sold out"}}})
+    @idempotent(endpoint="pay")
+    def pay(request): ...
+
+    responses = api.get_openapi_schema(path_prefix="/")["paths"]["/pay"]["post"]["responses"]
+    assert [each["description"] for status, each in responses.items() if int(status) == 409] == ["Sold out"]

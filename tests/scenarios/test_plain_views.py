@@ -16,6 +16,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 
+from django_idempotency import IdempotencyPolicy
 from django_idempotency.http import idempotent_view
 from django_idempotency.http.asynchronous import to_async, to_sync
 
@@ -182,7 +183,7 @@ def test_under_wsgi_a_request_does_not_run_in_the_event_loop_of_another_one():
             await asyncio.wrap_future(workers.submit(lambda: async_to_sync(guarded)(False)))
         return HttpResponse()
 
-    loops, guarded = [], to_async(to_sync(view))
+    loops, guarded = [], to_async(to_sync(view), IdempotencyPolicy())
     with ThreadPoolExecutor(1) as workers:
         async_to_sync(guarded)(True)
     assert len(set(loops)) == 2
