@@ -26,6 +26,9 @@ REMOVING = f"{MARK}, being removed"
 _ADVISORY_LOCK = 0x1DE3_0001
 _LOCK_TIMEOUT = "2s"
 
+LIMIT_SILENCE = "SET LOCAL idle_in_transaction_session_timeout = '10s'"
+"""A process that is suspended or cut off while it changes partitions must not keep its locks."""
+
 _INTERVALS = """
 SELECT extract(epoch FROM clock_timestamp()), extract(epoch FROM p.lower_bound), extract(epoch FROM p.upper_bound)
 FROM (SELECT) AS one_row
@@ -141,6 +144,7 @@ def wait_for_turn(connection: BaseDatabaseWrapper) -> None:
         if not connection.savepoint_ids:
             # A stricter isolation level would hide the partitions that another process created while this one waited.
             cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            cursor.execute(LIMIT_SILENCE)
         cursor.execute(f"SET LOCAL lock_timeout = '{_LOCK_TIMEOUT}'")
         cursor.execute("SELECT pg_advisory_xact_lock(%s)", (_ADVISORY_LOCK,))
 

@@ -16,7 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..storage.transactions import transaction_on
 from .intervals import Interval
-from .partitions import MARK, REMOVING, TABLE, attach_statement, read_clock
+from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
 
 _ADVISORY_LOCK = 0x1DE3_0002
 
@@ -154,6 +154,7 @@ def _short_transaction(connection: BaseDatabaseWrapper) -> Iterator[Any]:
         # Set for the transaction, because a pooler gives the next one another session.
         cursor.execute(f"SET LOCAL lock_timeout = '{_LOCK_TIMEOUT}'")
         cursor.execute("SET LOCAL statement_timeout = '30s'")
+        cursor.execute(LIMIT_SILENCE)
         # The bounds of a partition can prove that all its records have expired. Then PostgreSQL reads none of them.
         cursor.execute("SET LOCAL constraint_exclusion = on")
         yield cursor

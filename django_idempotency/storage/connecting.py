@@ -58,6 +58,14 @@ def _past_the_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
             connections[connection.alias] = connection
 
 
+# A host that has vanished would hold up all leases of the process: for two minutes while it connects, and for two hours
+# in the middle of a statement. A slow statement is not ended, because its host answers the keepalives.
+_TIME_LIMITS = {
+    "postgresql": {"connect_timeout": 5, "keepalives_idle": 2, "keepalives_interval": 1, "tcp_user_timeout": 5000},
+    "mysql": {"connect_timeout": 5},
+}
+
+
 @contextmanager
 def own_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     """Open a new connection to ``alias``, in autocommit, and close it at the end."""
@@ -65,9 +73,8 @@ def own_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     options = connection.settings_dict.get("OPTIONS", {})
     # From the project's pool it could wait for a request to end, perhaps for the one that needs it.
     options.pop("pool", None)
-    if connection.vendor != "sqlite":
-        # A host that has vanished would hold up the leases on all other databases for two minutes.
-        options.setdefault("connect_timeout", 5)
+    for name, value in _TIME_LIMITS.get(connection.vendor, {}).items():
+        options.setdefault(name, value)
     try:
         yield connection
     finally:

@@ -7,8 +7,10 @@ import threading
 from contextlib import contextmanager
 
 import pytest
+from django.db import DatabaseError, connections, transaction
 
 from django_idempotency.core.states import Sealing, Verdict
+from django_idempotency.retention import partitions, removal
 from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
 from tests.support import pruners
 from tests.support.crowds import Crowd
@@ -101,6 +103,27 @@ def test_a_pruner_whose_detachment_is_cancelled_goes_on_with_it(lab):
             lab.until_waiting()
             assert is_pending(lab, name)
         assert pruning.result(PATIENT) == {name: PruneOutcome.DROPPED}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("work", ["create", "drop"])
+def test_a_process_that_stops_while_it_changes_partitions_loses_its_locks(lab, work):
+    (name,) = make_past(lab, 2)
+    session = connections[lab.session()]
+    locks = f"SELECT count(*) FROM pg_locks WHERE pid = {lab.ask('SELECT pg_backend_pid()', alias=session.alias)}"
+
+    def stop_after_the_lock(execute, statement, *rest):
+        execute(statement, *rest)
+        if "LOCK TABLE" in statement or "advisory" in statement:
+            assert lab.ask(locks)
+            eventually(lambda: not lab.ask(locks), "the server ends the session")
+
+    works = {
+        "create": transaction.atomic(session.alias)(lambda: partitions.wait_for_turn(session)),
+        "drop": lambda: removal.drop(session, name),
+    }
+    with session.execute_wrapper(stop_after_the_lock), pytest.raises(DatabaseError):
+        works[work]()
 
 
 # --- claims meanwhile ---

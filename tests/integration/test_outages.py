@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import ctypes
+import os
+import socket
+import struct
+import sys
 from datetime import timedelta
 
 import pytest
 from django.core.management import call_command
-from django.db import connections, transaction
+from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
@@ -17,7 +22,7 @@ from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
-from django_idempotency.storage.connecting import repeat_if_broken
+from django_idempotency.storage.connecting import background_connection, repeat_if_broken
 from django_idempotency.storage.postgres import PostgresStore
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
@@ -129,6 +134,23 @@ def test_a_session_that_a_time_limit_has_ended_is_not_used_again(lab):
     lab.do("BEGIN", alias=alias)
     eventually(lambda: not lab.ask(f"SELECT count(*) FROM pg_stat_activity WHERE pid = {session}"), "its end")
     assert repeat_if_broken(connections[alias], lambda: lab.ask("SELECT 1", alias=alias)) == 1
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform != "linux", reason="it needs the socket filters of Linux")
+def test_background_work_ends_if_its_host_has_vanished(lab):
+    """All leases of the process wait for it."""
+    attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    with (
+        background_connection(lab.session()) as own,
+        own.cursor() as cursor,
+        socket.socket(fileno=os.dup(own.connection.fileno())) as wire,
+    ):
+        if wire.family == socket.AF_UNIX:
+            pytest.skip("the server is on this host")
+        wire.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all)))
+        with pytest.raises(OperationalError, match="timed out"):
+            cursor.execute("SELECT 1")
 
 
 def test_a_table_that_was_never_migrated(lab, in_use, begin, caplog):
