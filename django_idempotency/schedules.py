@@ -12,6 +12,9 @@ __all__ = ["beat_schedule"]
 # different machines, so a shorter time would depend on their clocks.
 _EXPIRE_AFTER = timedelta(minutes=10)
 
+SOFT_SHARE = 0.99
+"""The soft time limit of a periodic task, as a share of its hard one."""
+
 
 def beat_schedule(
     *,
@@ -32,6 +35,8 @@ def beat_schedule(
     """
     if isinstance(databases, str):
         raise TypeError(f"databases must be a collection of aliases, such as [{databases!r}], not a str.")
+    if options.get("time_limit"):
+        options.setdefault("soft_time_limit", options["time_limit"] * SOFT_SHARE)
     due = {"sweep": sweep_every, "make_partitions": make_partitions_every, "prune": prune_every}
     return {
         f"idempotency-{name}{f'-{alias}' if alias else ''}": {

@@ -26,6 +26,7 @@ from .monitoring import counting
 from .operations.answers import Answer, result_of
 from .recovery import sweeping
 from .retention import coverage, pruning
+from .schedules import SOFT_SHARE
 from .storage import store_for
 from .storage.connecting import drop_if_broken
 from .storage.transactions import find_blocks
@@ -35,6 +36,7 @@ try:
     from celery.contrib.django.task import DjangoTask
     from celery.exceptions import Reject, Retry
     from celery.signals import worker_process_shutdown
+    from celery.utils.time import maybe_iso8601, maybe_make_aware
     from kombu.exceptions import EncodeError
 except ImportError as error:
     raise ImportError('django_idempotency.tasks needs Celery, which the extra "celery" installs.') from error
@@ -101,30 +103,45 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
         """Run the function, and retry the task if its key is refused for now."""
+        if self.request_stack is None:
+            return run()  # No app has this task, as in a unit test.
         try:
             return run()
         except IdempotencyError as error:
             # The transaction of a base class could roll back the message, so __call__ sends it then.
             if error.retry_after is None or (not is_outermost and _is_in_transaction()):
                 raise
-            if sent := self.request.get(_SENT):
-                raise sent from None  # An operation has called retry(). A second message would double them each round.
-            # The task has only waited. With max_retries=3, it would fail if the database is down for three seconds.
-            self.request.retries -= 1
-            raise self._retry(exc=error, countdown=error.retry_after) from error
+            raise self._wait(error) from error
         finally:
             self._send_kept_back()
+
+    def _wait(self, error: IdempotencyError) -> Any:
+        """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
+        retries = self.request.retries
+        # The function may have allowed more, by retry(max_retries=...).
+        allowed: Any = {} if self.max_retries is None or retries <= self.max_retries else {"max_retries": retries}
+        self.request.retries -= 1
+        try:
+            return self._retry(exc=error, countdown=error.retry_after, **allowed)
+        finally:
+            self.request.retries = retries
 
     def apply_async(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
 
         An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
         """
-        own_id = self.request.id
-        if own_id is None or options.get("task_id") != own_id or current_claim.get() is None:
+        own_id, claim = self.request.id, current_claim.get()
+        if own_id is None or options.get("task_id") != own_id or claim is None:
             return super().apply_async(*args, **options)
         setattr(self.request, _KEPT_BACK, partial(super().apply_async, *deepcopy(args), **options))
+        claim.after_end = self._send_unless_in_transaction
         return self.AsyncResult(own_id)
+
+    def _send_unless_in_transaction(self) -> None:
+        """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
+        if not _is_in_transaction():
+            self._send_kept_back()
 
     def _send_kept_back(self) -> None:
         if send := self.request.__dict__.pop(_KEPT_BACK, None):
@@ -142,11 +159,11 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         decided = (IdempotencyError, Reject, self.MaxRetriesExceededError)
         if exc is not None and isinstance(exc, decided):
             raise exc
-        if sent := self.request.get(_SENT):
-            raise sent  # A second message would double them each round.
         return self._retry(*args, exc=exc, **options)
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
+        if sent := self.request.get(_SENT):
+            raise sent  # A second message would double them each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
         headers = {**(self.request.headers or {}), **options.pop("headers", {})}
@@ -161,7 +178,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 raise self.MaxRetriesExceededError(
                     f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
                 ) from exc
-            headers[_WAITED] = waited + (options.get("countdown", self.default_retry_delay) or 1.0)
+            headers[_WAITED] = waited + self._find_pause(options)
         try:
             unraised = super().retry(*args, exc=exc, headers=headers, **options)
         except Retry as sent:
@@ -172,6 +189,15 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             raise _reject(error.reason) from error
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
+
+    def _find_pause(self, options: dict[str, Any]) -> float:
+        """Return the seconds until a retry. If it has no pause, it counts as one second, so that retries end."""
+        pause = options.get("countdown")
+        if not pause and (eta := options.get("eta")):
+            pause = (maybe_make_aware(maybe_iso8601(eta)) - self.app.now()).total_seconds()
+        elif pause is None:
+            pause = self.default_retry_delay
+        return float(pause) if pause and pause > 0 else 1.0
 
 
 def _is_in_transaction() -> bool:
@@ -196,6 +222,14 @@ _WAITED = "idempotency_waited"
 _LONGEST_PAUSE = 600.0
 """Seconds between two retries. Redis delivers a message again that waits for longer than its visibility timeout."""
 
+
+def _fit_soft_limit(task: Any, app: Any) -> None:
+    """Put the soft time limit below the hard one. Celery calls this after it has applied the project's annotations."""
+    super(task, task).on_bound(app)
+    if task.time_limit and not 0 < (task.soft_time_limit or 0) < task.time_limit:
+        task.soft_time_limit = task.time_limit * SOFT_SHARE
+
+
 _OPTIONS: dict[str, Any] = {
     "ignore_result": True,
     "acks_late": True,
@@ -203,7 +237,8 @@ _OPTIONS: dict[str, Any] = {
     # An operation that hangs must not keep its worker. The next task does the rest.
     "time_limit": 20 * 60,
     # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
-    "soft_time_limit": property(lambda task: task.time_limit and task.time_limit * 0.99),
+    "soft_time_limit": 0,
+    "on_bound": classmethod(_fit_soft_limit),
 }
 
 

@@ -250,6 +250,44 @@ class TestDelivery:
             worker.work()
         assert worker.next().headers["tenant"] == "acme"
 
+    def test_a_retry_that_the_function_asks_for_is_sent_inside_its_decorators(self, worker, monkeypatch):
+        state, sent_in = {"tenant": "public"}, []
+
+        @worker.app.task(base=IdempotentTask, bind=True, shared=False)
+        @patch.dict(state, tenant="acme")
+        @once(key="{order}", name="tests.tasks.decorated")
+        def pay(self, order):
+            raise self.retry()
+
+        pay.delay(7)
+        monkeypatch.setattr(worker.app, "send_task", lambda *_, **__: sent_in.append(state["tenant"]))
+        with pytest.raises(Retry):
+            worker.work()
+        assert sent_in == ["acme"]
+
+    def test_a_retry_at_a_time_counts_as_the_pause_until_then(self, worker):
+        def poll(self, order):
+            raise self.retry(eta=datetime.now(timezone.utc) + timedelta(seconds=40))
+
+        worker.declare(poll, "punctual", bind=True, give_up_after=timedelta(seconds=60)).delay(7)
+        for end in (Retry, Retry, MaxRetriesExceededError):
+            with pytest.raises(end):
+                worker.work()
+
+    def test_a_task_waits_even_if_its_function_has_allowed_more_retries(self, worker):
+        worker.declare(raising(InProgress()), "extended", max_retries=1).apply_async([7], retries=5)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().headers["retries"] == 5
+
+    def test_a_task_that_no_app_has_can_be_run(self):
+        class Invoice(IdempotentTask):
+            @once(key="{order}", name="tests.tasks.unregistered")
+            def run(self, order):
+                return order
+
+        assert Invoice().run(7) == 7
+
     def test_a_base_class_that_retries_after_any_error_sends_no_second_message(self, worker):
         class Stubborn(DjangoTask):
             def __call__(self, *args):
@@ -400,6 +438,7 @@ class TestDelivery:
             busy.delay(7).get()
         with pytest.raises(InProgress):
             busy(7)
+        assert busy.request.retries == 0
 
     def test_an_eager_task_that_retries_itself_runs_once(self, worker):
         orders = []

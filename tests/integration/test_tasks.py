@@ -6,6 +6,7 @@ from datetime import timedelta
 from unittest.mock import Mock
 
 import pytest
+from celery import Celery
 from celery.schedules import maybe_schedule
 from celery.signals import worker_process_shutdown
 from django.db import connection
@@ -168,6 +169,15 @@ class TestSchedule:
             assert timedelta(seconds=entry["options"]["expires"]) >= entry["schedule"]
 
 
-def test_a_project_that_raises_the_time_limit_raises_the_soft_one(monkeypatch):
-    monkeypatch.setattr(tasks.sweep, "time_limit", 1800)
-    assert 1700 < tasks.sweep.soft_time_limit < 1800
+@pytest.mark.parametrize(
+    ("annotation", "soft_limit"),
+    [({"time_limit": 1800}, 1782), ({"soft_time_limit": 3600}, 297), ({"soft_time_limit": 100}, 100)],
+)
+def test_the_soft_time_limit_stays_below_the_hard_one(annotation, soft_limit):
+    """Otherwise, Celery refuses to send the task."""
+    with Celery(set_as_current=False, task_annotations={"*": annotation}) as app:
+        assert app.tasks[tasks.sweep.name].soft_time_limit == soft_limit
+
+
+def test_a_schedule_that_raises_the_time_limit_raises_the_soft_one():
+    assert beat_schedule(time_limit=1800)["idempotency-sweep"]["options"]["soft_time_limit"] == 1782
