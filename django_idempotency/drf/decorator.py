@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import update_wrapper, wraps
+from functools import partial, update_wrapper, wraps
 from typing import Any, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction
+from django.utils.decorators import method_decorator
 from rest_framework.views import APIView
 
 from ..core.policy import IdempotencyPolicy, build_policy
@@ -15,6 +16,8 @@ from .mixin import IdempotencyMixin
 from .policies import Mark, require_in_force
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
+
+_OF_METHOD_DECORATOR = Mark(IdempotencyPolicy())
 
 
 @overload
@@ -37,7 +40,9 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     :raises TypeError: this decorator cannot protect the handler.
     """
     if target is not None and not isinstance(target, IdempotencyPolicy):
-        return _mark(target, Mark(build_policy(None, fields)))
+        # method_decorator passes a stand-in of its own at the declaration, and a new partial for each call.
+        is_method = isinstance(target, partial) or getattr(target, "__module__", None) == method_decorator.__module__
+        return _mark(target, _OF_METHOD_DECORATOR if is_method and not fields else Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))
     return lambda handler: _mark(handler, mark)
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, eq=False)
 class Mark:
-    """One use of the decorator. Two marks are never equal, even if their policies are."""
+    """What the decorator puts on a handler. Two marks are never equal, even if their policies are."""
 
     policy: IdempotencyPolicy
     _overridden: WeakKeyDictionary[IdempotencyPolicy, IdempotencyPolicy] = field(default_factory=WeakKeyDictionary)
