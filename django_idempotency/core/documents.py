@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any
 
 from .errors import LoggableError
+from .wording import visible
 
 # Python writes larger floats with an exponent. PostgreSQL returns them without one, so they are read as integers.
 _WHOLE = 1e16
@@ -20,6 +21,9 @@ _WIDEST = 13_000
 
 class NotStorable(LoggableError, TypeError):
     """A value that JSON or PostgreSQL cannot store unchanged. The message names its path, and never the value."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(visible(message))  # A client may have chosen the names in the path.
 
 
 def as_document(value: object, path: str, *, in_order: bool = True, is_stored: bool = True) -> Any:

@@ -300,7 +300,7 @@ def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
 
 def looks_like_json(form: bytes) -> bool:
     """Return ``True`` if a form may be JSON. curl and jQuery call any body a form, and many views do not mind."""
-    form = form.strip(b" \t\r\n\0")  # json.loads() reads UTF-16 too
+    form = form.strip(b" \t\r\n\v\f\0")  # json.loads() reads UTF-16 too
     return form[:1] + form[-1:] in (b"{}", b"[]")
 
 

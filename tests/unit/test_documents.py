@@ -156,3 +156,8 @@ def test_a_document_is_equal_to_what_it_was_made_of_and_is_its_own_document(valu
     assert document == value
     assert json.dumps(as_document(document, "it")) == json.dumps(document)
     assert json.dumps(json.loads(json.dumps(document))) == json.dumps(document)
+
+
+def test_a_name_of_a_client_cannot_clear_the_terminal_that_shows_the_error():
+    with pytest.raises(NotStorable, match=r"^parameters\.\\x1b\[2J holds a NUL"):
+        as_document({"\x1b[2J": "\0"}, "parameters")

@@ -24,6 +24,7 @@ from django_idempotency.core.fingerprint import (
     OpaqueBody,
     digest_stream,
     fingerprint,
+    looks_like_json,
 )
 from tests.support.tables import each
 
@@ -533,3 +534,7 @@ def test_a_closed_stream_is_an_error_and_not_an_empty_digest():
     stream.close()
     with pytest.raises(ValueError, match="closed"):
         digest_stream(stream)
+
+
+def test_json_is_recognised_inside_all_that_a_view_may_strip():
+    assert looks_like_json(b'\v{"amount": 1}\f')
