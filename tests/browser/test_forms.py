@@ -256,7 +256,7 @@ def test_somebody_goes_back_to_a_list_of_which_one_row_is_left(browser):
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 
-@pytest.mark.parametrize("script", ["own_state", "old_browser", "submit"])
+@pytest.mark.parametrize("script", ["own_state", "cleared", "old_browser", "submit", "coupon"])
 def test_a_page_that_is_fetched_anew_gets_its_key_back(browser, script):
     browser.open(f"/thank/?hurried&{script}")
     fill_in(browser)
@@ -280,3 +280,15 @@ def test_a_script_stops_only_the_first_click_and_sends_the_form_without_its_butt
     click_until_another_page_comes(browser, "button")
     eventually(Group.objects.exists, "one of the clicks takes effect")
     assert Group.objects.count() == 1
+
+
+def test_a_key_that_the_page_has_replaced_after_a_success_does_not_come_back(browser):
+    browser.open("/thank/?by_script&fetched_anew")
+    fill_in(browser)
+    for _ in range(2):
+        browser.one("button").click()
+        assert browser.driver.execute_async_script("status_of_response.then(arguments[0])") == 200
+        browser.ask("arguments[0].value = Date.now()", browser.one("[name=idempotency_key]"))
+        browser.open("/done/")
+        browser.driver.back()
+    assert Group.objects.count() == 2

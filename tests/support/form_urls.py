@@ -85,6 +85,11 @@ addEventListener("DOMContentLoaded", () => {
 </script>
 """,
     "own_state": '<script>history.replaceState(null, "")</script>',
+    "cleared": "<script>sessionStorage.clear()</script>",
+    "coupon": """
+<input type="hidden" name="time_left" value="{% now "u" %}" form="form">
+<form method="post">{% idempotency_key %}<button name="coupon">Redeem</button></form>
+""",
     "old_browser": "<script>window.navigation = undefined</script>",
     "submit": """
 <script>

@@ -27,7 +27,7 @@
     const action = form.getAttribute("action") ?? "";
     const hidden = readHidden(form);
     const buttons = [...findElements(form)].filter(({ type }) => type === "submit").map(describeButton);
-    return [[action, hidden, buttons], [action, hidden], [action]].map(hash);
+    return [{ action, hidden, buttons }, { action, hidden }, { action, buttons }, { action }].map(hash);
   }
 
   function keepKey(field, names) {
@@ -60,7 +60,11 @@
 
     const rememberKey = () => {
       const sent = { key: field.value, button: sentBy };
-      writeSent({ ...readSent(), ...Object.fromEntries(names.map((name) => [name, sent])) });
+      const all = readSent();
+      // Browsers limit how often the history may change, and a script may read the form at each keystroke.
+      if (names.some((name) => JSON.stringify(all?.[name]) !== JSON.stringify(sent))) {
+        writeSent({ ...all, ...Object.fromEntries(names.map((name) => [name, sent])) });
+      }
     };
 
     const updateKey = ({ submitter }) => {
@@ -79,10 +83,12 @@
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
     form.addEventListener("formdata", rememberKey); // the only event of form.submit()
+    // A page that stays puts a new key into the field after each success.
+    new MutationObserver(rememberKey).observe(field, { attributeFilter: ["value"] });
   }
 
-  // The keys that were sent belong to an entry of the history. Its state is only the second choice, because the scripts
-  // of many pages replace it.
+  // The keys that were sent belong to an entry of the history. They are kept twice, because some pages replace its
+  // state, and others clear the storage.
   const nameEntry = () => `idempotencyKeys ${navigation.currentEntry.key}`;
 
   function readSent() {
@@ -94,18 +100,12 @@
   }
 
   function writeSent(sent) {
-    if (history.state?.idempotencyKeys || !store(sent)) {
-      history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
-    }
-  }
-
-  function store(sent) {
     try {
       sessionStorage.setItem(nameEntry(), JSON.stringify(sent));
-      return true;
     } catch {
-      return false; // as above, or the storage is full
+      // As above, or the storage is full. The state has to be enough then.
     }
+    history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
   }
 
   // FNV-1a. Hidden fields may be large or secret, so they are not stored.
