@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import wraps
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin, messages
 from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
+from django.db import router, transaction
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -28,9 +30,10 @@ _POLICY = IdempotencyPolicy(
     key=from_form,
     required=False,
     mode=IdempotencyMode.ATOMIC,  # whatever the project's setting is, since no form of the admin calls an operation
-    # These buttons choose the next page. What one of them has saved is not saved again by another.
-    fingerprint=FingerprintRules(exclude=["_save", "_addanother", "_continue"]),
 )
+
+_SAVES = ("_save", "_addanother", "_continue")
+"""These buttons choose the next page. What one of them has saved is not saved again by another."""
 
 
 class IdempotentModelAdmin(_ModelAdmin):
@@ -51,7 +54,11 @@ class IdempotentModelAdmin(_ModelAdmin):
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.
         endpoint = f"{site}.{self.opts.label_lower}.{action}"
-        protected = idempotent_view(_POLICY.overridden(self.idempotency_policy), endpoint=endpoint)(view)
+        policy = _POLICY.overridden(self.idempotency_policy)
+        rules = policy.fingerprint or FingerprintRules()
+        if not rules.include:
+            rules = replace(rules, exclude=(*rules.exclude, *_SAVES))
+        protected = idempotent_view(policy, endpoint=endpoint, fingerprint=rules)(view)
 
         @wraps(protected)
         def check_replay(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
@@ -82,7 +89,8 @@ class IdempotentModelAdmin(_ModelAdmin):
     def _may_send(self, request: HttpRequest, object_id: str | None) -> bool:
         if object_id is None:
             return self.has_add_permission(request)
-        return self.has_view_or_change_permission(request, self.get_object(request, unquote(object_id)))
+        with transaction.atomic(router.db_for_write(self.model)):  # As in the view: the queryset may lock its rows.
+            return self.has_view_or_change_permission(request, self.get_object(request, unquote(object_id)))
 
     def render_change_form(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
         """Add a key to the form, whatever template the ``ModelAdmin`` has."""

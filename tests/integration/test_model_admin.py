@@ -9,6 +9,7 @@ from django.contrib.admin import AdminSite
 from django.contrib.auth.models import Group
 from django.urls import path
 
+from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
 
 
@@ -25,7 +26,7 @@ urlpatterns = [path("admin/", site.urls)]
 
 
 @pytest.mark.urls(__name__)
-def test_an_admin_may_pass_its_form_to_another_one(transactional_db, admin_client):
+def test_an_admin_may_pass_its_form_to_another_one(committed, admin_client):
     form = {"name": "new", "idempotency_key": str(uuid4())}
     responses = [admin_client.post("/admin/auth/group/add/", form) for _ in range(2)]
     assert [response.status_code for response in responses] == [302, 302]
@@ -45,12 +46,20 @@ def test_it_can_be_registered_with_options():
 
 
 @pytest.mark.urls(__name__)
-def test_a_replay_of_a_change_needs_no_permission_to_add(transactional_db, admin_user, rf):
-    model_admin = IdempotentModelAdmin(Group, site)
-    model_admin.has_add_permission = model_admin.message_user = lambda *_: False
+@pytest.mark.parametrize(
+    "own",
+    [
+        {"has_add_permission": lambda *_: False},
+        {"get_queryset": lambda *_: Group.objects.select_for_update()},
+        {"idempotency_policy": IdempotencyPolicy(fingerprint=FingerprintRules(exclude=["seen_at"]))},
+    ],
+    ids="".join,
+)
+def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user, rf, own):
+    model_admin = type("Groups", (IdempotentModelAdmin,), {"message_user": lambda *_: None, **own})(Group, site)
     group = Group.objects.create(name="old")
-    for _ in range(2):
-        request = rf.post("/", {"name": "new", "idempotency_key": "a-key"})
+    for button in ("_save", "_continue"):
+        request = rf.post("/", {"name": "new", "idempotency_key": "a-key", button: "1"})
         request.user, request.csrf_processing_done = admin_user, True
         response = model_admin.change_view(request, str(group.pk))
     assert (response.status_code, response["Idempotent-Replayed"]) == (302, "true")
