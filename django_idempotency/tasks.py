@@ -14,7 +14,7 @@ from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
-from inspect import signature
+from inspect import isfunction, signature
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from django.db import connections
@@ -66,7 +66,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
     max_retries = None
 
     give_up_after = timedelta(hours=1)
-    """The sum of all pauses between retries. If ``max_retries`` is set, that counts after errors of the function."""
+    """How long a task waits for its key. Unless ``max_retries`` is set, also the sum of its other pauses."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -75,6 +75,11 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 f"The function of the task {cls.name} has no key. Put @once(key=...) from django_idempotency.functions "
                 "below the decorator of the task."
             )
+        # The default above replaces that of Celery, but not that of a base class of the project.
+        for base in cls.__mro__:
+            if "max_retries" in vars(base) and base not in (IdempotentTask, Task):
+                cls.max_retries = vars(base)["max_retries"]
+                break
 
     @classmethod
     def add_around(cls, attr: str, around: Any) -> None:
@@ -89,6 +94,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
         task.run = wraps(run)(lambda *args, **kwargs: task._attempt(partial(run, *args, **kwargs)))
         task.run.__signature__ = signature(run)  # That of the function has "self", even if it is bound.
+        task.apply_async = task._send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
         return task
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -118,23 +124,28 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
     def _wait(self, error: IdempotencyError) -> Any:
         """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
         retries = self.request.retries
-        # The function may have allowed more, by retry(max_retries=...).
-        allowed: Any = {} if self.max_retries is None or retries <= self.max_retries else {"max_retries": retries}
-        self.request.retries -= 1
+        self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
-            return self._retry(exc=error, countdown=error.retry_after, **allowed)
+            return self._retry(exc=error, countdown=error.retry_after, counted_retries=retries)
         finally:
             self.request.retries = retries
 
-    def apply_async(self, *args: Any, **options: Any) -> Any:
+    def signature_from_request(self, *args: Any, counted_retries: int | None = None, **options: Any) -> Any:
+        if counted_retries is not None:
+            options["retries"] = counted_retries
+        return super().signature_from_request(*args, **options)
+
+    def _send_or_keep_back(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
 
         An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
         """
+        send = type(self).apply_async
+        send = send.__get__(self) if isfunction(send) else send  # A test may have put a mock there.
         own_id, claim = self.request.id, current_claim.get()
         if own_id is None or options.get("task_id") != own_id or claim is None:
-            return super().apply_async(*args, **options)
-        setattr(self.request, _KEPT_BACK, partial(super().apply_async, *deepcopy(args), **options))
+            return send(*args, **options)
+        setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
         claim.after_end = self._send_unless_in_transaction
         return self.AsyncResult(own_id)
 
@@ -167,18 +178,21 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
         headers = {**(self.request.headers or {}), **options.pop("headers", {})}
-        waited = headers.pop(_WAITED, 0.0)
+        header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
+        waited = headers.pop(header, 0.0)
         if isinstance(exc, IdempotencyError):
             # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
             # Quorum queues refuse less than a second.
             options["countdown"] = max(1.0, options["countdown"], min(waited / 4, _LONGEST_PAUSE))
+        else:
+            headers.pop(_WAITED, None)  # The function has run, so that wait is over.
         # Otherwise, the project limits these retries by their number.
         if isinstance(exc, IdempotencyError) or options.get("max_retries", self.max_retries) is None:
             if waited > self.give_up_after.total_seconds():
                 raise self.MaxRetriesExceededError(
                     f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
                 ) from exc
-            headers[_WAITED] = waited + self._find_pause(options)
+            headers[header] = waited + self._find_pause(options)
         try:
             unraised = super().retry(*args, exc=exc, headers=headers, **options)
         except Retry as sent:
@@ -217,7 +231,10 @@ _KEPT_BACK = "idempotency_send"
 """The attribute of a task's request with the function that sends the message of its retry."""
 
 _WAITED = "idempotency_waited"
-"""The message header with the sum of the pauses so far, in seconds. While the queue stands still, nothing is tried."""
+"""The message header with the seconds that the task has waited for its key, without the time in a full queue."""
+
+_PAUSED = "idempotency_paused"
+"""The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
 
 _LONGEST_PAUSE = 600.0
 """Seconds between two retries. Redis delivers a message again that waits for longer than its visibility timeout."""

@@ -6,6 +6,7 @@ import importlib
 import sys
 import time
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from inspect import signature
 from queue import Empty
 from unittest.mock import Mock, patch
@@ -275,10 +276,38 @@ class TestDelivery:
                 worker.work()
 
     def test_a_task_waits_even_if_its_function_has_allowed_more_retries(self, worker):
-        worker.declare(raising(InProgress()), "extended", max_retries=1).apply_async([7], retries=5)
+        task = worker.declare(raising(InProgress()), "extended", max_retries=1)
+        task.apply_async([7], retries=5)
         with pytest.raises(Retry):
             worker.work()
         assert worker.next().headers["retries"] == 5
+        assert not hasattr(task, "override_max_retries"), "Celery would apply it to all later messages"
+
+    def test_a_task_survives_an_outage_after_a_long_pause_of_its_own(self, worker):
+        def remind(self, order):
+            raise TransactionConflict if self.request.retries else self.retry(countdown=7200)
+
+        worker.declare(remind, "reminding", bind=True).delay(7)
+        for pause in (7200, 1):
+            with pytest.raises(Retry) as again:
+                worker.work()
+            assert again.value.when == pause
+
+    def test_the_base_class_of_a_project_limits_the_retries(self, worker):
+        base = type("Base", (IdempotentTask, type("Impatient", (DjangoTask,), {"max_retries": 0})), {})
+        worker.declare(raising(LookupError()), "impatient", base=base, autoretry_for=(LookupError,)).delay(7)
+        with pytest.raises(LookupError):
+            worker.work()
+
+    def test_a_retry_is_not_rolled_back_if_a_subclass_sends_on_commit(self, worker, committed):
+        class OnCommit(IdempotentTask):
+            def apply_async(self, *args, **options):
+                transaction.on_commit(partial(super().apply_async, *args, **options))
+
+        worker.declare(lambda self, order: self.retry(), "on_commit", base=OnCommit, bind=True).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().headers["retries"] == 1
 
     def test_a_task_that_no_app_has_can_be_run(self):
         class Invoice(IdempotentTask):
