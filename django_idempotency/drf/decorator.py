@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial, update_wrapper, wraps
+from inspect import unwrap
 from typing import Any, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction
@@ -41,7 +42,8 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     """
     if target is not None and not isinstance(target, IdempotencyPolicy):
         # method_decorator passes a stand-in of its own at the declaration, and a new partial for each call.
-        is_method = isinstance(target, partial) or getattr(target, "__module__", None) == method_decorator.__module__
+        inner = unwrap(target, stop=lambda layer: isinstance(layer, partial))
+        is_method = isinstance(inner, partial) or getattr(inner, "__module__", None) == method_decorator.__module__
         return _mark(target, _OF_METHOD_DECORATOR if is_method and not fields else Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))
     return lambda handler: _mark(handler, mark)

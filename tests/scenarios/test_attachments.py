@@ -173,7 +173,7 @@ WORKS = {
     "mark above a decorator": lambda: viewset(idempotent(with_wraps(handler("create")))),
     "mark above a careless decorator": lambda: viewset(idempotent(without_wraps(handler("create")))),
     "mark below method_decorator": lambda: viewset(method_decorator(no_frames)(idempotent(handler("create")))),
-    "bare mark through method_decorator": lambda: viewset(method_decorator(idempotent)(handler("create"))),
+    "bare mark through method_decorator": lambda: viewset(method_decorator([idempotent, no_frames])(handler("create"))),
     "mark through method_decorator": lambda: method_decorator(idempotent(), name="post")(
         view_class(IdempotencyMixin, APIView, post=handler(), **NONE)
     ).as_view(),
