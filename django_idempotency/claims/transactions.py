@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from asyncio import CancelledError
 from collections.abc import Callable, Mapping
 from functools import partial
 from types import MappingProxyType
@@ -368,5 +369,5 @@ def run_dropped_hooks(hooks: list[Any]) -> None:
 def _run_hook(hook: Callable[[], object]) -> None:
     try:
         hook()
-    except Exception:
+    except (Exception, CancelledError):  # async_to_sync() raises the latter if the client hangs up.
         logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")

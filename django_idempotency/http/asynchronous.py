@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextvars import Context, ContextVar, copy_context
+from contextvars import ContextVar, copy_context
 from types import MethodType
 from typing import Any
 
@@ -21,9 +21,6 @@ from ..core.policy import SAFE_METHODS, IdempotencyPolicy
 from ..core.states import IdempotencyMode
 from .layers import layers_of
 from .requests import has_key
-
-_overdue: ContextVar[asyncio.Future[None]] = ContextVar("django_idempotency_overdue")
-"""Is done when the view of a cancelled request has had its time."""
 
 
 def is_async(view: Any) -> bool:
@@ -54,8 +51,6 @@ def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., H
     """Return a function that runs ``view`` in the event loop, while its thread waits for the queries of the view."""
 
     async def run(*args: Any, **kwargs: Any) -> HttpResponseBase:
-        task: Any = asyncio.current_task()
-        _overdue.get().add_done_callback(lambda _: task.cancel())
         return await view(*args, **kwargs)
 
     def wait(*args: Any, **kwargs: Any) -> HttpResponseBase:
@@ -65,40 +60,36 @@ def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., H
     return wait
 
 
-def to_async(
-    view: Callable[..., HttpResponseBase], policy: IdempotencyPolicy
-) -> Callable[..., Awaitable[HttpResponseBase]]:
-    """Return a view that runs ``view`` in the thread of its request, and waits for its end.
+def to_async(view: Callable[..., HttpResponseBase]) -> Callable[..., Awaitable[HttpResponseBase]]:
+    """Return a view that runs ``view`` in the thread of its request, and always to its end.
 
     If a client hangs up, Django cancels the request. That must not end the view halfway, nor the thread that it needs.
-    But a view that hangs would keep its connection for ever, so it gets the cancellation one lease later.
     """
     in_thread = sync_to_async(view)
 
-    async def run(overdue: asyncio.Future[None], /, *args: Any, **kwargs: Any) -> tuple[HttpResponseBase, Context]:
-        _overdue.set(overdue)
-        return await in_thread(*args, **kwargs), copy_context()
-
     async def to_the_end(*args: Any, **kwargs: Any) -> HttpResponseBase:
-        loop = asyncio.get_running_loop()
-        overdue = loop.create_future()
-        task = loop.create_task(run(overdue, *args, **kwargs))
-        cancelled, timer = None, None
+        variables: dict[ContextVar[Any], Any] = {}
+
+        async def run() -> HttpResponseBase:
+            try:
+                return await in_thread(*args, **kwargs)
+            finally:
+                variables.update(copy_context())
+
+        task = asyncio.ensure_future(run())
+        cancelled = None
         while not task.done():
             try:
                 await asyncio.wait([task])
             except asyncio.CancelledError as error:
                 cancelled = error
-                timer = timer or loop.call_later(current().resolve(policy).lease.total_seconds(), overdue.cancel)
-        if timer is not None:
-            timer.cancel()
+        # The task had its own context. A middleware or an error page may read what the view set, such as the language.
+        for variable, value in variables.items():
+            variable.set(value)
         # An error of the view comes before the cancellation, so that Django logs it.
-        response, context = task.result()
+        response = task.result()
         if cancelled is not None:
             raise cancelled
-        # The task had its own context. Code further out may read what the view set there, such as the language.
-        for variable, value in context.items():
-            variable.set(value)
         return response
 
     return to_the_end

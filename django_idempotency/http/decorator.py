@@ -94,7 +94,7 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
 
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:
-    in_thread = to_async(_guard(to_sync(view), named, policy), policy)
+    in_thread = to_async(_guard(to_sync(view), named, policy))
     refuse_or_count = sync_to_async(_guard(lambda *_, **__: None, named, policy))
 
     async def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:

@@ -99,7 +99,7 @@ def _guard(run: Any, name: str, policy: IdempotencyPolicy) -> Any:
 
     async def guarded_async(request: HttpRequest, **arguments: Any) -> HttpResponseBase:
         if needs_thread(request, policy):
-            return await to_async(guarded, policy)(request, **arguments)
+            return await to_async(guarded)(request, **arguments)
         guard = await sync_to_async(create_guard)(request, arguments)
         return await guard.await_without_claim(operation)
 

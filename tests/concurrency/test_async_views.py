@@ -80,14 +80,6 @@ def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):
     assert asyncio.run(hang_up())
 
 
-@pytest.mark.full
-def test_a_view_that_hangs_ends_one_lease_after_its_request_was_cancelled(pausing):
-    """It may rely on the time limit of a middleware, and would keep its connection for ever."""
-    with pausing.armed("before_call") as pause:
-        asyncio.run(hang_up_at(pause, "hanging", "k"))
-    assert left_by("k") == (0, [])
-
-
 def test_an_error_is_reported_even_if_the_client_has_hung_up(pausing, caplog):
     with pausing.armed("before_call") as pause:
         asyncio.run(hang_up_at(pause, "failing", "k"))

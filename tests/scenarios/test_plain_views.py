@@ -9,14 +9,14 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.decorators import login_required, permission_required
 from django.contrib.auth.models import User
-from django.http import HttpResponse
+from django.db import transaction
+from django.http import Http404, HttpResponse
 from django.test import Client, RequestFactory
 from django.utils import translation
 from django.utils.decorators import method_decorator
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 
-from django_idempotency import IdempotencyPolicy
 from django_idempotency.http import idempotent_view
 from django_idempotency.http.asynchronous import to_async, to_sync
 
@@ -183,7 +183,7 @@ def test_under_wsgi_a_request_does_not_run_in_the_event_loop_of_another_one():
             await asyncio.wrap_future(workers.submit(lambda: async_to_sync(guarded)(False)))
         return HttpResponse()
 
-    loops, guarded = [], to_async(to_sync(view), IdempotencyPolicy())
+    loops, guarded = [], to_async(to_sync(view))
     with ThreadPoolExecutor(1) as workers:
         async_to_sync(guarded)(True)
     assert len(set(loops)) == 2
@@ -203,3 +203,33 @@ def test_a_subclass_of_a_protected_view_may_check_access_by_a_decorator(site):
     first = site.send()
     assert_replays(site.send(), first)
     assert (first.status_code, site.send(user=None).status_code, rows()) == (201, 302, 1)
+
+
+def test_the_page_of_an_error_has_the_language_that_an_asynchronous_view_has_chosen():
+    async def view():
+        translation.activate("de")
+        raise Http404
+
+    async def serve():
+        with translation.override("en"):
+            with pytest.raises(Http404):
+                await to_async(to_sync(view))()
+            return translation.get_language()
+
+    assert asyncio.run(serve()) == "de"
+
+
+def test_a_hook_that_is_cancelled_does_not_stop_the_others(site):
+    """asgiref cancels it if the client hangs up. The retry gets a success, and would not queue the job."""
+
+    async def notify():
+        asyncio.current_task().cancel()
+        await asyncio.sleep(0)
+
+    def order(request):
+        transaction.on_commit(async_to_sync(notify))
+        transaction.on_commit(effect)
+        return HttpResponse(status=201)
+
+    site.add(idempotent_view(endpoint="order")(order))
+    assert (site.send().status_code, rows()) == (201, 1)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import timedelta
 
 from asgiref.sync import sync_to_async
@@ -10,7 +9,6 @@ from django.http import JsonResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
 
-from django_idempotency import IdempotencyMode
 from django_idempotency.failpoints import hit_failpoint
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
@@ -44,13 +42,6 @@ async def failing_view(request):
     raise RuntimeError("It fails when all is written.")
 
 
-@idempotent_view(scope=lambda request: "somebody", mode=IdempotencyMode.LEASED, lease=timedelta(seconds=1))
-async def hanging_view(request):
-    response = await async_view(request)
-    await asyncio.sleep(20)
-    return response
-
-
 def checkout(request):
     """It empties the cart, which is in the session."""
     hit_failpoint("before_call")
@@ -62,6 +53,5 @@ urlpatterns = [
     path("sync/", csrf_exempt(protected(sync_view))),
     path("async/", csrf_exempt(protected(async_view))),
     path("failing/", csrf_exempt(protected(failing_view))),
-    path("hanging/", csrf_exempt(hanging_view)),
     path("checkout/", csrf_exempt(protected(checkout))),
 ]
