@@ -282,13 +282,49 @@ def test_a_script_stops_only_the_first_click_and_sends_the_form_without_its_butt
     assert Group.objects.count() == 1
 
 
-def test_a_key_that_the_page_has_replaced_after_a_success_does_not_come_back(browser):
+@pytest.mark.parametrize(
+    "change", ["value = 'new'", "outerHTML = '<input type=hidden name=idempotency_key value=new>'"]
+)
+def test_a_key_that_the_page_has_replaced_after_a_success_does_not_come_back(browser, change):
     browser.open("/thank/?by_script&fetched_anew")
     fill_in(browser)
     for _ in range(2):
         browser.one("button").click()
         assert browser.driver.execute_async_script("status_of_response.then(arguments[0])") == 200
-        browser.ask("arguments[0].value = Date.now()", browser.one("[name=idempotency_key]"))
+        browser.ask(f"arguments[0].{change}", browser.one("[name=idempotency_key]"))
         browser.open("/done/")
         browser.driver.back()
     assert Group.objects.count() == 2
+
+
+def test_somebody_locks_unlocks_and_locks_again(browser):
+    browser.open("/toggle/")
+    for name in ("lock", "unlock", "lock"):
+        browser.follow(browser.one(f"[name={name}]"))
+        browser.driver.back()
+    assert Group.objects.count() == 3
+
+
+def test_a_form_that_is_fetched_with_the_script_keeps_its_fresh_key(browser):
+    browser.open("/toggle/")
+    browser.follow(browser.one("button"))
+    browser.driver.back()
+    fetching = """
+        const [done] = arguments;
+        const form = document.querySelector("form").cloneNode(true);
+        form.idempotency_key.value = "fresh";
+        form.querySelector("button").name = "lock";
+        const script = document.createElement("script");
+        script.src = document.querySelector("script").src;
+        script.onload = () => done(form.idempotency_key.value);
+        document.body.prepend(form, script);
+    """
+    assert browser.driver.execute_async_script(fetching) == "fresh"
+
+
+def test_a_click_counts_after_a_script_has_read_hundreds_of_forms(browser):
+    browser.open("/thank/?many")
+    fill_in(browser)
+    browser.ask("[...document.forms].forEach((form) => new FormData(form))")
+    browser.follow(browser.one("button"))
+    assert Group.objects.count() == 1

@@ -90,6 +90,7 @@ addEventListener("DOMContentLoaded", () => {
 <input type="hidden" name="time_left" value="{% now "u" %}" form="form">
 <form method="post">{% idempotency_key %}<button name="coupon">Redeem</button></form>
 """,
+    "many": '<form method="post">{% idempotency_key %}</form>' * 210,
     "old_browser": "<script>window.navigation = undefined</script>",
     "submit": """
 <script>
@@ -182,6 +183,18 @@ def rows(request):
     return TemplateResponse(request, engines["django"].from_string(page), {"groups": Group.objects.order_by("-pk")})
 
 
+@never_cache
+@idempotent_view(key=from_form)
+def toggle(request):
+    """Has one button, which undoes what the last click has done."""
+    if request.method == "POST":
+        Group.objects.create(name=uuid4())
+        return HttpResponse("<!doctype html><title>Thank you</title>")
+    button = "<button name=unlock>" if Group.objects.count() % 2 else "<button name=lock>"
+    page = PAGE.replace("<button>", button) + SCRIPTS["fetched_anew"]
+    return TemplateResponse(request, engines["django"].from_string(page))
+
+
 @idempotent_view(key=from_form)
 def finish(request, pk):
     Group.objects.get(pk=pk).delete()
@@ -204,6 +217,7 @@ urlpatterns = [
     path("add/", login_required(Add.as_view())),
     path("thank/", login_required(thank)),
     path("decide/", login_required(decide)),
+    path("toggle/", login_required(toggle)),
     path("queue/", login_required(queue)),
     path("rows/", login_required(rows)),
     path("queue/<int:pk>/", login_required(finish)),

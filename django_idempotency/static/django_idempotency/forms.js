@@ -4,14 +4,21 @@
 
 // The braces keep these names from those of the page, which may have a createKey() too.
 {
+  // If the tag is beside a form that Turbo or htmx has fetched, this script runs again, and the form is a new one.
+  const HAS_RUN = Symbol.for("django_idempotency");
+  const isFirstRun = !window[HAS_RUN];
+  window[HAS_RUN] = true;
+
+  // A key outside a form belongs to a script, such as that of htmx.
+  const findFields = () => [...document.querySelectorAll("form input[name=idempotency_key]")];
+
   function keepKeys() {
     // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
     const [visit] = performance.getEntriesByType("navigation");
-    if (visit?.type !== "back_forward" && readSent()) {
+    if (isFirstRun && visit?.type !== "back_forward" && readSent()) {
       writeSent({});
     }
-    // A key outside a form belongs to a script, such as that of htmx.
-    const fields = [...document.querySelectorAll("form input[name=idempotency_key]")];
+    const fields = findFields();
     const descriptions = fields.map(({ form }) => describeForm(form));
     const all = descriptions.flat();
     descriptions.forEach(([exact, ...rough], index) => {
@@ -19,6 +26,19 @@
       const unambiguous = rough.filter((each) => all.indexOf(each) === all.lastIndexOf(each));
       keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
     });
+    forgetReplaced(fields);
+  }
+
+  // A page that stays may put a fresh form in the place of one that was sent. A spinner in its place is no such form.
+  function forgetReplaced(fields) {
+    const forget = () => {
+      const gone = fields.filter((field) => !field.isConnected).map(({ value }) => value);
+      if (gone.length && findFields().some((field) => !fields.includes(field) && !gone.includes(field.value))) {
+        fields = fields.filter((field) => field.isConnected);
+        writeSent(Object.fromEntries(Object.entries(readSent() ?? {}).filter(([, { key }]) => !gone.includes(key))));
+      }
+    };
+    new MutationObserver(forget).observe(document, { childList: true, subtree: true });
   }
 
   // Returns what a form can be recognised by, from exact to rough. The rows of a list may differ only in a button or a
@@ -34,7 +54,10 @@
     const { form } = field;
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
     const buttons = new Map([...findElements(form)].map((element) => [element, describeButton(element)]));
-    const before = names.map((name) => readSent()?.[name]).find(Boolean);
+    const known = (isFirstRun && readSent()) || {};
+    const before = names.map((name) => known[name]).find(Boolean);
+    // The form may get back a button that it had before, as in lock, unlock, lock. The key of that time is used up.
+    names.push(...Object.keys(known).filter((name) => known[name].key === before?.key));
     field.value = before?.key ?? field.value;
     let isSent = Boolean(before);
     let sentBy = before?.button;
@@ -62,7 +85,7 @@
       const sent = { key: field.value, button: sentBy };
       const all = readSent();
       // Browsers limit how often the history may change, and a script may read the form at each keystroke.
-      if (names.some((name) => JSON.stringify(all?.[name]) !== JSON.stringify(sent))) {
+      if (field.isConnected && names.some((name) => JSON.stringify(all?.[name]) !== JSON.stringify(sent))) {
         writeSent({ ...all, ...Object.fromEntries(names.map((name) => [name, sent])) });
       }
     };
@@ -82,9 +105,17 @@
     };
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
-    form.addEventListener("formdata", rememberKey); // the only event of form.submit()
+    form.addEventListener("formdata", () => mayBeSending() && rememberKey()); // the only event of form.submit()
     // A page that stays puts a new key into the field after each success.
     new MutationObserver(rememberKey).observe(field, { attributeFilter: ["value"] });
+  }
+
+  // A script that reads many forms at once does not send them. After 200 changes of the history, Chromium drops clicks.
+  let formsRead = 0;
+
+  function mayBeSending() {
+    setTimeout(() => (formsRead = 0));
+    return ++formsRead <= 10;
   }
 
   // The keys that were sent belong to an entry of the history. They are kept twice, because some pages replace its
