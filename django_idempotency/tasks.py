@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from django.db import connections
 
 from .claims.claim import current_claim
+from .claims.claiming import outage_reported
 from .conf import current
 from .core.errors import IdempotencyError
 from .monitoring import counting
@@ -112,7 +113,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         if self.request_stack is None:
             return run()  # No app has this task, as in a unit test.
         try:
-            return run()
+            with outage_reported():  # A base class or a decorator may look up the tenant.
+                return run()
         except IdempotencyError as error:
             # The transaction of a base class could roll back the message, so __call__ sends it then.
             if error.retry_after is None or (not is_outermost and _is_in_transaction()):
@@ -126,14 +128,13 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         retries = self.request.retries
         self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
-            return self._retry(exc=error, countdown=error.retry_after, counted_retries=retries)
+            return self._retry(exc=error, countdown=error.retry_after, of_wait={"retries": retries})
         finally:
             self.request.retries = retries
 
-    def signature_from_request(self, *args: Any, counted_retries: int | None = None, **options: Any) -> Any:
-        if counted_retries is not None:
-            options["retries"] = counted_retries
-        return super().signature_from_request(*args, **options)
+    def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
+        """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""
+        return super().signature_from_request(*args, **options | (of_wait or {}))
 
     def _send_or_keep_back(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
@@ -141,7 +142,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
         """
         send = type(self).apply_async
-        send = send.__get__(self) if isfunction(send) else send  # A test may have put a mock there.
+        send = send.__get__(self, type(self)) if isfunction(send) else send  # A test may have put a mock there.
         own_id, claim = self.request.id, current_claim.get()
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
@@ -151,14 +152,17 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _send_unless_in_transaction(self) -> None:
         """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
-        if not _is_in_transaction():
-            self._send_kept_back()
+        if (send := self.request.get(_KEPT_BACK)) and not _is_in_transaction():
+            with suppress(Exception):  # A decorator could swallow it, so _send_kept_back() tries again and raises it.
+                send()
+                delattr(self.request, _KEPT_BACK)
 
     def _send_kept_back(self) -> None:
         if send := self.request.__dict__.pop(_KEPT_BACK, None):
             try:
                 send()
             except Exception as error:
+                setattr(self.request, _SENT, None)
                 raise _reject(error) from error
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
@@ -177,13 +181,14 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             raise sent  # A second message would double them each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
-        headers = {**(self.request.headers or {}), **options.pop("headers", {})}
+        headers = {**(self.request.headers or {}), **(options.pop("headers", None) or {})}
         header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
         waited = headers.pop(header, 0.0)
         if isinstance(exc, IdempotencyError):
             # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
             # Quorum queues refuse less than a second.
             options["countdown"] = max(1.0, options["countdown"], min(waited / 4, _LONGEST_PAUSE))
+            options["of_wait"]["countdown"] = options["countdown"]
         else:
             headers.pop(_WAITED, None)  # The function has run, so that wait is over.
         # Otherwise, the project limits these retries by their number.
@@ -220,8 +225,10 @@ def _is_in_transaction() -> bool:
 
 def _reject(reason: object) -> Any:
     """Return what to raise if a retry could not be sent. The work may depend on the present message alone."""
-    is_malformed = isinstance(reason, AttributeError | EncodeError | TypeError | ValueError)
-    return Reject(reason, requeue=not is_malformed)  # It would fail again, without a pause.
+    if isinstance(reason, AttributeError | EncodeError | TypeError | ValueError):
+        return Reject(reason, requeue=False)  # It is malformed, and would fail again.
+    time.sleep(1)  # The broker delivers the message again at once.
+    return Reject(reason, requeue=True)
 
 
 _SENT = "idempotency_retry"

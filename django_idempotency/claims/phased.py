@@ -10,7 +10,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
+from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
 from ..core.operations import registry
 from ..core.outcome_rules import Decision
 from ..core.progress import Progress
@@ -136,6 +136,8 @@ class PhasedClaim(CommittedClaim):
             self.ended = RequestOutcome.RELEASED
             if isinstance(error, DatabaseFailure):
                 self.refuse_if_transient(error)
+                if self.unconfirmed is not None:  # Behind PgBouncer, the error does not say that the session has ended.
+                    raise TransactionConflict from error
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             body = self.policy.original_body(record.response.body)

@@ -7,6 +7,9 @@ from functools import partial
 import pytest
 from django.db import connection, connections
 
+from django_idempotency.core.errors import TransactionConflict
+from django_idempotency.functions import once
+from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from django_idempotency.storage import connecting
 from django_idempotency.storage.connecting import background_connection
@@ -60,6 +63,31 @@ def test_partitions_that_nobody_has_made_are_made_by_a_request(fresh, payer, ato
     # Authentication has begun the transactions, which end with the new partitions. So the first attempts get 503.
     pay_at_once(fresh, payer, ATOMIC, attempts=2)
     assert coverage.make_ahead("default").intervals == []
+
+
+END_SESSION_AT_COMMIT = """
+    CREATE TEMPORARY TABLE fuse ();
+    CREATE FUNCTION pg_temp.end_session() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(10); END';
+    CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON fuse INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION pg_temp.end_session();
+    INSERT INTO fuse DEFAULT VALUES
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("fresh", "no_operations")
+def test_a_session_that_ends_at_the_commit_of_a_first_phase_asks_for_a_retry():
+    """After any other error, its task would fail, and leave no claim for a sweeper."""
+
+    def reserve():
+        with connection.cursor() as cursor:
+            cursor.execute(END_SESSION_AT_COMMIT)
+
+    pay = once(key="{order}")(operation("pooler.pay")(lambda op, *, order: op.phase("reserve", reserve)))
+    connection.close()  # The next one leads to the pooler.
+    with pytest.raises(TransactionConflict):
+        pay(order=7)
 
 
 def test_a_process_has_one_connection_for_its_background_work(crowd):

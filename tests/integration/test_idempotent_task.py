@@ -6,21 +6,23 @@ import importlib
 import sys
 import time
 from datetime import datetime, timedelta, timezone
-from functools import partial
+from functools import partial, wraps
 from inspect import signature
 from queue import Empty
 from unittest.mock import Mock, patch
 from uuid import uuid4
 
+import psycopg
 import pytest
 from celery import Celery, Signature
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import MaxRetriesExceededError, Reject, Retry
+from django import db
 from django.contrib.auth.models import Group
 from django.db import transaction
 from kombu.exceptions import OperationalError
 
-from django_idempotency import IdempotencyMode, functions
+from django_idempotency import IdempotencyMode, functions, tasks
 from django_idempotency.core.errors import InProgress, KeyReused, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
@@ -63,6 +65,12 @@ def worker():
     with Celery("tests", broker="memory://", set_as_current=False) as app:
         app.conf.task_default_queue = str(uuid4())  # all apps of a process share the memory
         yield Worker(app)
+
+
+@pytest.fixture
+def sleep():
+    with patch.object(tasks, "time") as clock:
+        yield clock.sleep
 
 
 def raising(error):
@@ -309,6 +317,28 @@ class TestDelivery:
             worker.work()
         assert worker.next().headers["retries"] == 1
 
+    def test_a_task_waits_if_its_base_class_finds_the_database_down(self, worker):
+        class TenantTask(DjangoTask):
+            def __call__(self, order):
+                raise db.OperationalError from psycopg.OperationalError("connection refused")
+
+        worker.declare(lambda order: order, "looked_up", base=type("Base", (IdempotentTask, TenantTask), {})).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+        assert worker.next().payload[0] == [7]
+
+    def test_the_backoff_of_a_base_class_does_not_shorten_a_wait(self, worker):
+        """The hour of waiting would be over in seconds."""
+
+        class Backoff(DjangoTask):
+            def retry(self, **options):
+                return super().retry(**options | {"countdown": 2**self.request.retries})
+
+        worker.declare(raising(InProgress(20)), "backoff", base=type("Base", (IdempotentTask, Backoff), {})).delay(7)
+        with pytest.raises(Retry) as again:
+            worker.work()
+        assert again.value.sig.options["countdown"] == 20
+
     def test_a_task_that_no_app_has_can_be_run(self):
         class Invoice(IdempotentTask):
             @once(key="{order}", name="tests.tasks.unregistered")
@@ -378,15 +408,33 @@ class TestDelivery:
                 worker.work()
         assert worker.next().headers["retries"] == 0
 
-    def test_a_message_is_delivered_again_if_the_broker_takes_no_new_one(self, worker, monkeypatch):
+    def test_a_message_is_delivered_again_if_the_broker_takes_no_new_one(self, worker, monkeypatch, sleep):
         worker.declare(raising(InProgress()), "kept").delay(7)
         monkeypatch.setattr(Signature, "apply_async", Mock(side_effect=OperationalError("the broker is out of memory")))
         with pytest.raises(Reject) as rejected:
             worker.work()
         assert rejected.value.requeue
+        sleep.assert_called_once_with(1)
 
-    def test_so_it_is_if_the_function_has_asked_for_the_retry(self, worker, monkeypatch):
-        worker.declare(lambda self, order: self.retry(), "asking", bind=True).delay(7)
+    @pytest.mark.parametrize("catcher", ["nobody", "a decorator", "a base class"])
+    def test_so_it_is_if_the_function_has_asked_for_the_retry(self, worker, monkeypatch, sleep, catcher):
+        def catch(function):
+            @wraps(function)
+            def retry_after_errors(self, order):
+                try:
+                    return function(self, order)
+                except Reject as error:
+                    raise self.retry() from error
+
+            return retry_after_errors
+
+        @once(key="{order}", name="tests.tasks.asking")
+        def ask(self, order):
+            raise self.retry(headers=None)
+
+        own = {"__call__": catch(IdempotentTask.__call__)} if catcher == "a base class" else {}
+        declare = worker.app.task(base=type("Base", (IdempotentTask,), own), bind=True, shared=False)
+        declare(catch(ask) if catcher == "a decorator" else ask).delay(7)
         monkeypatch.setattr(worker.app, "send_task", Mock(side_effect=OperationalError))
         with pytest.raises(Reject) as rejected:
             worker.work()
