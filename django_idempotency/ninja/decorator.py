@@ -64,7 +64,8 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
         if not is_in_force(request, policy):
             raise ImproperlyConfigured(
                 f"@idempotent on {name} is not in force, so the function was not run. Put it below @api.post(...) of "
-                "Django Ninja. Decorators between them must keep attributes (functools.wraps)."
+                "Django Ninja. Decorators between them must keep attributes (functools.wraps). Other code cannot call "
+                "it: move what both need into a function."
             )
         return function(request, *args, **kwargs)
 

@@ -24,7 +24,7 @@ from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy
 from ..core.scope import endpoint_name
-from ..http.asynchronous import to_sync
+from ..http.asynchronous import needs_thread, to_async, to_sync
 from ..http.exchange import Exchange, KeySource
 from ..http.problems import problem_response
 from ..http.requests import has_key, read_content
@@ -67,11 +67,18 @@ class Guard:
         return self._respond(lambda: self._run_guarded(operation))
 
     async def await_without_claim(self, operation: Operation) -> HttpResponseBase:
-        """Run an asynchronous operation for a request that is only counted."""
+        """Run an asynchronous operation for a request that has come without a key, or is only observed."""
         run_checks: Any = operation._run_checks  # noqa: SLF001 - see above
 
+        async def skip_checks(_: HttpRequest) -> None:
+            """They have run, and a throttle would count twice."""
+
         async def await_checks_and_count(request: HttpRequest) -> HttpResponseBase | None:
-            return await run_checks(request) or await sync_to_async(self._respond)(lambda: self._claim(operation))
+            refusal: HttpResponse | None = await run_checks(request)
+            if refusal is None and needs_thread(request, self._policy):  # The authentication has supplied a key.
+                counted._run_checks = skip_checks  # noqa: SLF001
+                return await to_async(self.run)(counted)
+            return refusal or await sync_to_async(self._respond)(lambda: self._claim(operation))
 
         counted: Any = copy(operation)
         counted._run_checks = await_checks_and_count  # noqa: SLF001

@@ -559,3 +559,21 @@ def test_a_response_that_the_project_describes_under_a_string_is_kept(site):
 
     responses = api.get_openapi_schema(path_prefix="/")["paths"]["/pay"]["post"]["responses"]
     assert [each["description"] for status, each in responses.items() if int(status) == 409] == ["Sold out"]
+
+
+def test_the_authentication_of_an_asynchronous_operation_may_supply_the_key(site):
+    api, publish = add_api(site)
+
+    def let_in(request):
+        assert "HTTP_IDEMPOTENCY_KEY" not in request.META, "it runs once"
+        request.META["HTTP_IDEMPOTENCY_KEY"] = KEY
+        return "ann"
+
+    @api.post("/pay", auth=let_in)
+    @idempotent(endpoint="pay", required=False)
+    async def pay(request):
+        await Transfer.objects.acreate(kind=Transfer.Kind.DEPOSIT)
+
+    publish()
+    assert [site.send(None, to="/api/pay").status_code for _ in range(2)] == [200, 200]
+    assert Transfer.objects.count() == 1
