@@ -369,5 +369,5 @@ def run_dropped_hooks(hooks: list[Any]) -> None:
 def _run_hook(hook: Callable[[], object]) -> None:
     try:
         hook()
-    except (Exception, CancelledError):  # async_to_sync() raises the latter if the client hangs up.
+    except (Exception, CancelledError):  # async_to_sync() raises the latter if its task is cancelled.
         logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")

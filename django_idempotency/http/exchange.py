@@ -40,6 +40,7 @@ from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import is_out_of_reach
 from ..storage.transactions import find_last_commit
+from .asynchronous import shield_coroutines
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -198,6 +199,7 @@ class Exchange:
                 return replay(claimed.response, policy, self._request)
             self._claim = claimed
             self._session.note_key()
+            shield_coroutines()
         except ResponseNotStored as error:
             error.record_id = record_id(request.scope, request.key)
             raise

@@ -39,7 +39,7 @@ async def hang_up_at(pause, way, key):
     return visit
 
 
-def test_a_client_that_hangs_up_stops_neither_view(pausing):
+def test_a_client_that_hangs_up_stops_no_view(pausing):
     for number, (way, moment) in enumerate(product(WAYS, MOMENTS), start=1):
         key = f"{way}-{moment}"
         with pausing.armed(moment) as pause:

@@ -220,7 +220,7 @@ def test_the_page_of_an_error_has_the_language_that_an_asynchronous_view_has_cho
 
 
 def test_a_hook_that_is_cancelled_does_not_stop_the_others(site):
-    """asgiref cancels it if the client hangs up. The retry gets a success, and would not queue the job."""
+    """A server cancels all tasks when it stops. The retry gets a success, and would not queue the job."""
 
     async def notify():
         asyncio.current_task().cancel()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from django.http import JsonResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
@@ -14,8 +14,8 @@ from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
 
 protected = idempotent_view(scope=lambda request: "somebody", max_wait=timedelta(seconds=20))
-WAYS = ("sync", "async")
-"""The paths of the two. What is at ``/failing/`` is asynchronous too."""
+WAYS = ("sync", "async", "mixed")
+"""The paths of these views. What is at ``/failing/`` is asynchronous too."""
 
 HALVES = 2
 
@@ -37,6 +37,10 @@ async def async_view(request):
     return JsonResponse({"made": [first, await sync_to_async(write)(request)]}, status=201)
 
 
+def mixed_view(request):
+    return async_to_sync(async_view)(request)
+
+
 async def failing_view(request):
     await async_view(request)
     raise RuntimeError("It fails when all is written.")
@@ -52,6 +56,7 @@ def checkout(request):
 urlpatterns = [
     path("sync/", csrf_exempt(protected(sync_view))),
     path("async/", csrf_exempt(protected(async_view))),
+    path("mixed/", csrf_exempt(protected(mixed_view))),
     path("failing/", csrf_exempt(protected(failing_view))),
     path("checkout/", csrf_exempt(protected(checkout))),
 ]
