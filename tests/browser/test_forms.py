@@ -328,3 +328,16 @@ def test_a_click_counts_after_a_script_has_read_hundreds_of_forms(browser):
     browser.ask("[...document.forms].forEach((form) => new FormData(form))")
     browser.follow(browser.one("button"))
     assert Group.objects.count() == 1
+
+
+def test_another_form_in_the_place_of_one_that_was_sent_does_not_free_its_key(browser):
+    newsletter = "<form><input type=hidden name=idempotency_key value=new><input name=email></form>"
+    browser.open("/thank/?by_script&fetched_anew")
+    key = browser.one("[name=idempotency_key]").get_attribute("value")
+    fill_in(browser)
+    browser.one("button").click()
+    assert browser.driver.execute_async_script("status_of_response.then(arguments[0])") == 200
+    browser.ask("document.body.innerHTML = arguments[0]", newsletter)
+    browser.open("/done/")
+    browser.driver.back()
+    assert browser.one("[name=idempotency_key]").get_attribute("value") == key

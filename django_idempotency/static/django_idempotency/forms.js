@@ -29,12 +29,17 @@
     forgetReplaced(fields);
   }
 
-  // A page that stays may put a fresh form in the place of one that was sent. A spinner in its place is no such form.
+  // A page that stays may put a fresh form in the place of one that was sent. A spinner or another form does not count.
   function forgetReplaced(fields) {
+    const kindOf = ({ form }) => hash([form.getAttribute("action"), [...findElements(form)].map(({ name }) => name)]);
+    const kinds = new Map(fields.map((field) => [field, kindOf(field)]));
+    const replaces = (old) => (other) =>
+      !kinds.has(other) && other.value !== old.value && kindOf(other) === kinds.get(old);
+    const isReplaced = (field) => !field.isConnected && findFields().some(replaces(field));
     const forget = () => {
-      const gone = fields.filter((field) => !field.isConnected).map(({ value }) => value);
-      if (gone.length && findFields().some((field) => !fields.includes(field) && !gone.includes(field.value))) {
-        fields = fields.filter((field) => field.isConnected);
+      const gone = fields.filter(isReplaced).map(({ value }) => value);
+      if (gone.length) {
+        fields = fields.filter(({ value }) => !gone.includes(value));
         writeSent(Object.fromEntries(Object.entries(readSent() ?? {}).filter(([, { key }]) => !gone.includes(key))));
       }
     };
