@@ -152,18 +152,18 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _send_unless_in_transaction(self) -> None:
         """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
-        if (send := self.request.get(_KEPT_BACK)) and not _is_in_transaction():
-            with suppress(Exception):  # A decorator could swallow it, so _send_kept_back() tries again and raises it.
-                send()
-                delattr(self.request, _KEPT_BACK)
+        if not _is_in_transaction():
+            self._send_kept_back()
 
     def _send_kept_back(self) -> None:
+        """:raises Reject: the message could not be sent. Each call raises it, because a decorator may swallow it."""
         if send := self.request.__dict__.pop(_KEPT_BACK, None):
             try:
                 send()
-            except Exception as error:
-                setattr(self.request, _SENT, None)
-                raise _reject(error) from error
+            except Exception as error:  # noqa: BLE001 - the reason of what is raised below
+                setattr(self.request, _SENT, _reject(error))
+        if isinstance(rejected := self.request.get(_SENT), Reject):
+            raise rejected from rejected.reason
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
         """Retry as Celery does, until the pauses come to ``give_up_after``.
@@ -232,7 +232,7 @@ def _reject(reason: object) -> Any:
 
 
 _SENT = "idempotency_retry"
-"""The attribute of a task's request with the ``Retry`` of the message that ``retry()`` has sent."""
+"""The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
 
 _KEPT_BACK = "idempotency_send"
 """The attribute of a task's request with the function that sends the message of its retry."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import Error as DatabaseFailure, connections
+from django.db import Error as DatabaseFailure, InternalError, connections
 
 from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
 from ..core.operations import registry
@@ -136,8 +136,8 @@ class PhasedClaim(CommittedClaim):
             self.ended = RequestOutcome.RELEASED
             if isinstance(error, DatabaseFailure):
                 self.refuse_if_transient(error)
-                if self.unconfirmed is not None:  # Behind PgBouncer, the error does not say that the session has ended.
-                    raise TransactionConflict from error
+                if self.unconfirmed is not None and isinstance(error, InternalError):
+                    raise TransactionConflict from error  # That is how a session ends at a COMMIT behind PgBouncer.
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             body = self.policy.original_body(record.response.body)

@@ -435,7 +435,7 @@ class TestDelivery:
         own = {"__call__": catch(IdempotentTask.__call__)} if catcher == "a base class" else {}
         declare = worker.app.task(base=type("Base", (IdempotentTask,), own), bind=True, shared=False)
         declare(catch(ask) if catcher == "a decorator" else ask).delay(7)
-        monkeypatch.setattr(worker.app, "send_task", Mock(side_effect=OperationalError))
+        monkeypatch.setattr(worker.app, "send_task", Mock(side_effect=[OperationalError, "sent outside the tenant"]))
         with pytest.raises(Reject) as rejected:
             worker.work()
         assert rejected.value.requeue
