@@ -6,6 +6,7 @@ import asyncio
 from itertools import product
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.contrib.sessions.models import Session
 from django.http import HttpResponse
 
@@ -40,6 +41,8 @@ async def hang_up_at(pause, way, key):
 
 
 def test_a_client_that_hangs_up_stops_no_view(pausing):
+    # As a project may at its start. With asgiref 3.8, Django would then close the connection of a running view.
+    async_to_sync(asyncio.sleep)(0)
     for number, (way, moment) in enumerate(product(WAYS, MOMENTS), start=1):
         key = f"{way}-{moment}"
         with pausing.armed(moment) as pause:
