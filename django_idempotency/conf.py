@@ -8,7 +8,6 @@ from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from django.conf import settings as django_settings
 from django.core.exceptions import ImproperlyConfigured
@@ -201,8 +200,6 @@ class Settings:
         self.__dict__.update(values)
         fields = IdempotencyPolicy.__dataclass_fields__
         self._policy_defaults = {field: values[field.upper()] for field in fields if field.upper() in values}
-        # Weak, because a view may make a policy for each request, with a callable that refers to the request.
-        self._resolved: WeakKeyDictionary[IdempotencyPolicy, ResolvedPolicy] = WeakKeyDictionary()
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"There is no IDEMPOTENCY setting {name!r}.")
@@ -212,13 +209,13 @@ class Settings:
 
         :raises ImproperlyConfigured: its retention exceeds MAX_RETENTION.
         """
-        resolved = self._resolved.get(policy)
+        resolved: ResolvedPolicy | None = policy.derived.get(self)
         if resolved is None:
             try:
                 resolved = policy.resolved(self._policy_defaults, max_retention=self.MAX_RETENTION)
             except PolicyError as error:
                 raise ImproperlyConfigured(str(error)) from error
-            self._resolved[policy] = resolved
+            policy.derived[self] = resolved
         return resolved
 
 

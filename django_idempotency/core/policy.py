@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cached_property
@@ -26,7 +26,8 @@ class PolicyError(ValueError):
     """A policy that is wrong. It is raised where the policy is written, so at import."""
 
 
-@dataclass(frozen=True)
+# Reports of errors show the repr() of local variables, and that of a partial has its arguments, such as a secret.
+@dataclass(frozen=True, repr=False)
 class BodyCodec:
     """How a response body is stored, such as encrypted.
 
@@ -75,8 +76,8 @@ class IdempotencyPolicy:
     required: bool | None = None
     methods: Collection[str] | None = None
     mode: IdempotencyMode | None = None
-    key: Callable[[Any], object] | None = None
-    scope: Callable[[Any], str | None] | None = None
+    key: Callable[[Any], object] | None = field(default=None, repr=False)
+    scope: Callable[[Any], str | None] | None = field(default=None, repr=False)
     fingerprint: FingerprintRules | None = None
     lease: timedelta | None = None
     max_wait: timedelta | None = None
@@ -96,17 +97,11 @@ class IdempotencyPolicy:
             if value is not None:
                 object.__setattr__(self, name, validate(name, value))
 
-    def __hash__(self) -> int:
-        return self._hash
-
     @cached_property
-    def _hash(self) -> int:
-        # Each request looks its policy up, and some of the values take long to hash.
-        try:
-            return hash(tuple(vars(self).values()))
-        except TypeError:
-            # A callable may be an object that cannot be hashed, such as a dataclass.
-            return hash((self.mode, self.methods, self.endpoint, self.lease, self.retention, self.outcomes))
+    def derived(self) -> dict[object, Any]:
+        # What the settings and each decorator have made of this policy. A cache anywhere else would keep a policy alive
+        # that a view has made for one request, and with it the view.
+        return {}
 
     def overridden(self, other: IdempotencyPolicy) -> IdempotencyPolicy:
         """Return this policy with the fields that ``other`` sets."""
@@ -165,8 +160,8 @@ class ResolvedPolicy:
     required: bool
     methods: frozenset[str]
     mode: IdempotencyMode
-    key: Callable[[Any], object] | None
-    scope: Callable[[Any], str | None] | None
+    key: Callable[[Any], object] | None = field(repr=False)
+    scope: Callable[[Any], str | None] | None = field(repr=False)
     fingerprint: FingerprintRules
     lease: timedelta
     max_wait: timedelta

@@ -65,7 +65,7 @@ def _mark(handler: Any, mark: Mark) -> Any:
 
     @wraps(handler)
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        require_in_force(args, mark, getattr(handler, "__qualname__", repr(handler)))
+        require_in_force((*args[:2], *kwargs.values()), mark, getattr(handler, "__qualname__", repr(handler)))
         return handler(*args, **kwargs)
 
     guarded.idempotency_mark = mark  # type: ignore[attr-defined]

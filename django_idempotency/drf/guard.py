@@ -57,8 +57,8 @@ class Guard:
         self._exchange = Exchange(request, transactions)
         # All unsafe methods, because the view may choose another one than that of the request, such as from a header.
         self._methods = {*map(str.lower, UNSAFE_METHODS), (request.method or "").lower()}
-        self._patched = {"initial", "handle_exception", *self._methods}
-        """The names of the view's attributes that this guard replaces during the request."""
+        self._patched = {"initial", "handle_exception"}
+        """The names of the view's attributes that this guard has replaced."""
         self._was_reached = False
         """Whether a handler was called. The key is claimed once, even if a ``dispatch`` calls a second handler."""
         self._is_running = False
@@ -73,7 +73,7 @@ class Guard:
     def call(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         """Call ``dispatch`` with guarded handlers, and return the response to send."""
         attributes = vars(self._view)
-        before = {name: attributes[name] for name in self._patched if name in attributes}
+        before = attributes.copy()
         try:
             with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
                 self._guard_handlers()
@@ -86,7 +86,8 @@ class Guard:
             # A project's own dispatch may try the same view once more, which needs a guard of its own.
             for name in self._patched:
                 attributes.pop(name, None)
-            attributes.update(before)
+                if name in before:
+                    attributes[name] = before[name]
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         try:
@@ -118,16 +119,17 @@ class Guard:
         view = self._view
         for method in self._methods:
             handler = getattr(view, method, None) if method in view.http_method_names else None
-            if handler is not None and not isinstance(handler, _GuardedHandler):
+            # The view of a blog may keep a row in self.post.
+            if callable(handler) and not isinstance(handler, _GuardedHandler):
                 setattr(view, method, _GuardedHandler(self._handle, method, handler))
+                self._patched.add(method)
 
-    # The other parameters are positional only, since the URL may have an argument named "method".
-    def _handle(
-        self, method: str, handler: Handler, request: Request, /, *args: Any, **kwargs: Any
-    ) -> HttpResponseBase:
+    # Positional only, since the URL may have an argument named "method".
+    def _handle(self, method: str, handler: Handler, /, *args: Any, **kwargs: Any) -> HttpResponseBase:
         """Claim the key and run the handler, or return a placeholder for the replacement."""
         if self._is_running:  # One handler calls another one.
-            return handler(request, *args, **kwargs)
+            return handler(*args, **kwargs)
+        request = args[0] if args else self._view.request
         policy = None if self._was_reached else find_policy(self._view, method, handler, request)
         self._was_reached = self._is_running = True
         self._exception = None
@@ -137,7 +139,7 @@ class Guard:
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
             with self._exchange.functions_told_apart():
-                return handler(request, *args, **kwargs)
+                return handler(*args, **kwargs)
         except Exception as error:
             if isinstance(error, IdempotencyError) and self._exchange.is_in_charge:
                 # Not raised further, because an exception handler of the project could only make it less exact.
@@ -200,7 +202,8 @@ class Guard:
 
 
 class _GuardedHandler(partial[HttpResponseBase]):
-    """Calls ``Guard._handle`` with a handler, and has the attributes of the handler, which permissions may read."""
+    # Calls Guard._handle with a handler, and has the attributes of the handler, which permissions may read.
+    __doc__ = property(lambda self: self.args[1].__doc__)
 
     # functools.wraps would copy the attributes for each request, which takes several times as long.
     def __getattr__(self, name: str) -> Any:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary
 
 from django.core.exceptions import ImproperlyConfigured
 from rest_framework.request import Request
@@ -25,7 +24,6 @@ class Mark:
     """What the decorator puts on a handler. Two marks are never equal, even if their policies are."""
 
     policy: IdempotencyPolicy
-    _overridden: WeakKeyDictionary[IdempotencyPolicy, IdempotencyPolicy] = field(default_factory=WeakKeyDictionary)
 
     def override(self, base: IdempotencyPolicy | None) -> IdempotencyPolicy:
         """Return the policy of the view with the fields that the mark sets.
@@ -33,10 +31,11 @@ class Mark:
         Unless the mark names methods, it covers every unsafe method, whatever the policy of the view says.
         """
         base = base or _NO_POLICY
-        if base not in self._overridden:
+        overridden: IdempotencyPolicy | None = base.derived.get(self)
+        if overridden is None:
             methods = IdempotencyPolicy(methods=self.policy.methods or UNSAFE_METHODS)
-            self._overridden[base] = base.overridden(self.policy).overridden(methods)
-        return self._overridden[base]
+            overridden = base.derived[self] = base.overridden(self.policy).overridden(methods)
+        return overridden
 
 
 _NO_POLICY = IdempotencyPolicy()
@@ -107,7 +106,7 @@ def require_in_force(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:
 
     :raises ImproperlyConfigured: it does not, so the handler would run unprotected.
     """
-    if any(isinstance(argument, Request) and mark in getattr(argument, _IN_FORCE, ()) for argument in arguments[:2]):
+    if any(isinstance(argument, Request) and mark in getattr(argument, _IN_FORCE, ()) for argument in arguments):
         return
     raise ImproperlyConfigured(
         f"@idempotent on {name} is not in force, so the handler was not run. The view class needs IdempotencyMixin "

@@ -15,7 +15,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSet
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.drf import IdempotencyMixin, idempotent
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, raises
@@ -66,6 +66,41 @@ class TestMethods:
         assert_replays(site.send(), first)
         assert (handler.entered, rows()) == (1, 1)
         assert site.send(method="TRACE").status_code == 405
+
+    def test_a_row_in_an_attribute_named_post_is_no_handler(self, site):
+        class Rename(IdempotencyMixin, APIView):
+            def initial(self, request, *args, **kwargs):
+                super().initial(request, *args, **kwargs)
+                self.post = effect("old")
+
+            def patch(self, request):
+                self.post.memo = "new"
+                self.post.save()
+                return Response()
+
+        site.add(Rename.as_view())
+        row = site.send(method="PATCH").renderer_context["view"].post
+        row.refresh_from_db()
+        assert row.memo == "new"
+
+    def test_called_by_another_one_with_keywords(self, site):
+        class Change(IdempotencyMixin, APIView):
+            @idempotent
+            def put(self, request):
+                """Change it."""
+                return Response({"made": effect().pk, "help": self.put.__doc__})
+
+            patch = put
+
+        class Changed(Change):
+            @idempotent
+            def patch(self, request):
+                return self.put(request=request)
+
+        site.add(Changed.as_view())
+        first = site.send(method="PATCH")
+        assert (first.status_code, first.json()["help"]) == (200, "Change it.")
+        assert_replays(site.send(method="PATCH"), first)
 
     def test_with_arguments_in_the_url_that_have_names_of_ours(self, site):
         handler = Handling(answers())

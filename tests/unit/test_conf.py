@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import gc
+import hmac
 import weakref
 from datetime import timedelta
+from functools import partial
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
-from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
+from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.conf import SETTINGS, current, problems
 from django_idempotency.core.policy import ResolvedPolicy
 from tests.support.tables import each
@@ -197,7 +199,7 @@ def test_a_policy_is_completed_field_by_field(configure):
 def test_a_policy_is_completed_once(configure):
     configure({})
     policy = IdempotencyPolicy(lease=timedelta(seconds=5))
-    assert current().resolve(policy) is current().resolve(IdempotencyPolicy(lease=timedelta(seconds=5)))
+    assert current().resolve(policy) is current().resolve(policy)
 
 
 def test_changed_settings_complete_a_known_policy_anew(configure):
@@ -220,8 +222,14 @@ def test_a_policy_that_was_made_for_one_request_is_forgotten_with_it():
 
     request = Request()
     kept = weakref.ref(request)
-    policy = IdempotencyPolicy(scope=lambda _, request=request: str(request))
+    policy = vars(request)["policy"] = IdempotencyPolicy(scope=lambda _, request=request: str(request))
     assert current().resolve(policy).scope is policy.scope
     del request, policy
     gc.collect()
     assert kept() is None
+
+
+def test_a_report_that_shows_a_policy_shows_no_secret_of_its_callables():
+    sign = partial(hmac.digest, b"the secret", digest="sha256")
+    policy = IdempotencyPolicy(key=sign, scope=partial(str, sign), body_codec=BodyCodec(sign, sign))
+    assert "the secret" not in repr([policy, current().resolve(policy)])
