@@ -76,7 +76,9 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
 
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
-    alias, row = database_for(policy, request.scope), _build_row(request, policy)
+    with outage_reported():  # The project may look up the database of a tenant.
+        alias = database_for(policy, request.scope)
+    row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
     try:

@@ -156,7 +156,7 @@ class Exchange:
         try:
             yield
         except IdempotencyError as error:
-            if not self.is_in_charge or _has_failed(error):  # as by an operation
+            if self._claim is None or _has_failed(error):  # as by an operation
                 raise
             message = f"A function that the view calls has a key of its own, and was refused: {error}"
             raise RuntimeError(message) from error
@@ -187,7 +187,7 @@ class Exchange:
             principal = source.read_principal()
             if names_nobody(principal) and by_user(source.request) is None:
                 raise AnonymousScope
-        scope, content = build_scope(principal, source.endpoint), source.read_content()
+            scope, content = build_scope(principal, source.endpoint), source.read_content()
         # The age comes last, because a slow upload makes the request older.
         return KeyedRequest(scope, key, content, age_on_arrival(self._request, key, source.policy))
 

@@ -84,7 +84,8 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
 def _guard(run: Any, name: str, policy: IdempotencyPolicy) -> Any:
     """Guard the ``run`` of an operation. Ninja calls this again for each mount of a router."""
     operation = getattr(run, "__self__", None)
-    if not isinstance(operation, Operation):
+    # A decorator that is a proxy, as those of wrapt are, has a __self__ too.
+    if not isinstance(operation, Operation) or "run" in vars(operation):
         raise TypeError(f"@idempotent on {name} goes below decorate_view(...), directly above the function.")
     if SAFE_METHODS.issuperset(operation.methods):
         raise TypeError(f"@idempotent on {name}: a key has no effect on {', '.join(operation.methods)}.")
@@ -143,6 +144,6 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
         if isinstance(status, int):  # not the ellipsis, which stands for all others
             responses.setdefault(status, {})
     add_contract(extra, resolved, PROBLEM, int)
-    declared = {(each.alias or "").lower() for model in operation.models for each in model.model_fields.values()}
+    declared = {each.alias.lower() for model in operation.models for each in model.model_fields.values() if each.alias}
     extra["parameters"] = [each for each in extra["parameters"] if each.get("name", "").lower() not in declared]
     operation.openapi_extra = extra

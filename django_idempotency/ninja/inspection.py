@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from inspect import getclosurevars
+from types import FunctionType
 from typing import Any
 
 from ninja.openapi import views as openapi
@@ -44,7 +45,7 @@ def find_handlers(view: ViewInUse) -> dict[str, str]:
 
 def find_operations(callback: Any) -> Iterator[Operation]:
     for layer in layers_of(callback):
-        if getattr(layer, "__module__", None) == PathView.__module__:
+        if isinstance(layer, FunctionType) and layer.__module__ == PathView.__module__:
             path = getclosurevars(layer).nonlocals.get("self")
             yield from path.operations if isinstance(path, PathView) else ()
 

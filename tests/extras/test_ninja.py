@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import itertools
 from datetime import timedelta
-from functools import wraps
+from functools import partial, update_wrapper, wraps
 
 import pytest
 from django.conf.urls.i18n import i18n_patterns
@@ -16,6 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import connection, transaction
 from django.urls import path
+from django.utils.functional import SimpleLazyObject
 from django.views.decorators.cache import never_cache
 from ninja import File, NinjaAPI, Router, Schema, UploadedFile
 from ninja.decorators import decorate_view
@@ -413,6 +414,10 @@ REFUSED = {
         lambda api: api.post("/")(idempotent(decorate_view(never_cache)(new()))),
         "below decorate_view",
     ),
+    "above decorate_view with a proxy": (
+        lambda api: api.post("/")(idempotent(decorate_view(lambda run: SimpleLazyObject(lambda: run))(new()))),
+        "below decorate_view",
+    ),
     "on a safe method": (lambda api: api.get("/")(idempotent(new())), "no effect on GET"),
     "above login_required": (lambda api: api.post("/")(idempotent(login_required(new()))), "auth="),
     "below login_required": (lambda api: api.post("/")(login_required(idempotent(new()))), "auth="),
@@ -577,3 +582,27 @@ def test_the_authentication_of_an_asynchronous_operation_may_supply_the_key(site
     publish()
     assert [site.send(None, to="/api/pay").status_code for _ in range(2)] == [200, 200]
     assert Transfer.objects.count() == 1
+
+
+def test_a_key_is_refused_as_usual_if_errors_of_the_authentication_go_to_the_exception_handlers(site, monkeypatch):
+    """As they do in the operations of Django Ninja Extra."""
+    run = Operation.run
+
+    def run_and_handle(self, request, **arguments):
+        try:
+            return run(self, request, **arguments)
+        except Exception as error:  # noqa: BLE001
+            return self.api.on_exception(request, error)
+
+    monkeypatch.setattr(Operation, "run", run_and_handle)
+    site.add(operation(Handling(answers()), {}))
+    assert problem(site.send(None)) == "missing-key"
+
+
+def test_a_decorator_around_the_urls_may_be_an_object(site, in_atomic_requests):
+    in_atomic_requests()
+    view = operation(Handling(answers()), {})
+    site.add(update_wrapper(partial(view), view))
+    first = site.send()
+    assert first.status_code == 201
+    assert_replays(site.send(), first)

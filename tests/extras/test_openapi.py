@@ -200,10 +200,10 @@ def test_an_operation_of_ninja_may_declare_the_header_itself():
 
     @api.post("/pay", openapi_extra={"parameters": [{"$ref": "#/components/parameters/Shop"}]})
     @idempotent_operation(endpoint="pay")
-    def pay(request, key: str = Header(alias=KEY)): ...  # type: ignore[type-arg]
+    def pay(request, amount: int, key: str = Header(alias=KEY)): ...  # type: ignore[type-arg]
 
     parameters = api.get_openapi_schema(path_prefix="")["paths"]["/pay"]["post"]["parameters"]
-    assert [each.get("name") for each in parameters] == [KEY, None]
+    assert [each.get("name") for each in parameters] == ["amount", KEY, None]
 
 
 def test_the_schema_of_ninja():

@@ -12,9 +12,11 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.http import HttpResponse
 from rest_framework.exceptions import APIException
 
 from django_idempotency import IdempotencyPolicy
+from django_idempotency.http import idempotent_view
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.postgres import PostgresStore
 from tests.support.modes import LEASED
@@ -86,6 +88,23 @@ class TestOutOfReach:
             assert site.send(method="GET").status_code == 500, "which the project's own error is"
         assert handler.entered <= 1
         assert site.send().status_code == 201
+
+    @postgres_only
+    def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site, monkeypatch):
+        site.add(idempotent_view(endpoint="pay", scope=lambda request: "partner")(lambda request: HttpResponse()))
+        site.client("ann")
+        connection.close()
+        with monkeypatch.context() as patched:
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            assert_unavailable(site.send())
+
+    @postgres_only
+    def test_while_the_database_of_a_tenant_is_looked_up(self, site, monkeypatch):
+        site.add(anonymous(Handling(answers()), using=lambda scope: "other" if rows() else "default"))
+        connection.close()
+        with monkeypatch.context() as patched:
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            assert_unavailable(site.send(user=None))
 
     @postgres_only
     def test_while_the_policy_depends_on_who_calls(self, site, monkeypatch):
