@@ -22,7 +22,7 @@ from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
 from ..storage.errors import error_class, without_arguments
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
-from ..storage.transactions import cannot_commit, has_lost_session, require_commit
+from ..storage.transactions import cannot_commit, has_lost_session, is_begun, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
 from .transactions import Block, run_dropped_hooks
 
@@ -221,7 +221,7 @@ class TransactionalClaim(Claim):
         # The view may have written to another database than that of its key. One of another kind is not asked.
         vendor = self.block.connection.vendor
         asked = [each for each in self.transactions.connections if each.vendor == vendor and not cannot_commit(each)]
-        return any(store_for(each.alias).has_written() for each in asked)
+        return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
 
     def _seal_and_commit(self, response: RecordedResponse) -> bool:
         """Seal and commit in one round trip. Return ``False`` if that is not possible, and nothing has changed."""

@@ -102,9 +102,9 @@ def check_constraints(connection: BaseDatabaseWrapper) -> None:
 
     :raises django.db.Error: a constraint is violated.
     """
-    if connection.vendor == "postgresql":
-        with connection.cursor() as cursor:
-            cursor.execute("SET CONSTRAINTS ALL IMMEDIATE")
+    # Behind a pooler, a first statement would wait for a connection that the view has not needed.
+    if connection.vendor == "postgresql" and is_begun(connection):
+        send_past_wrappers(connection, "SET CONSTRAINTS ALL IMMEDIATE")
 
 
 @contextmanager
@@ -211,6 +211,6 @@ def finding_savepoint(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 
 def send_past_wrappers(connection: Any, statement: str) -> None:
-    """Run a statement that no code of the project notices: it could run others after it, and meet a deadlock there."""
+    """Run a statement that no code of the project notices: it could run others after it, and break a transaction."""
     with connection.wrap_database_errors, connection.connection.cursor() as cursor:
         cursor.execute(statement)

@@ -11,16 +11,17 @@ import logging
 
 import psycopg
 import pytest
-from django.db import Error, connection, transaction
+from django.db import Error, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from django_idempotency import IdempotencyMode
+from django_idempotency import Decision, IdempotencyMode, OutcomeRules
 from django_idempotency.core.errors import BrokenTransaction
 from django_idempotency.core.operations import registry
 from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery import decisions
+from example_project.payments.models import Transfer
 from tests.support.keys import Keys, new_claim
 from tests.support.outside import lapse
 
@@ -208,3 +209,45 @@ def test_a_person_is_not_told_that_a_lost_decision_was_carried_out(breaks):
     with pytest.raises(BrokenTransaction):
         decisions.resolve_by_person("default", seen, breaks, status=201, data={})
     assert records("in_flight") == 1
+
+
+@postgres_only
+def test_a_wrapper_cannot_break_another_database_while_constraints_are_checked(site, in_atomic_requests, other):
+    in_atomic_requests(True, "default")
+    in_atomic_requests(True, other)
+
+    def write_to_other(call):
+        Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
+        return Reply(201, {})
+
+    def log_slow_statement(execute, sql, *arguments):
+        if "CONSTRAINTS" in sql:
+            transaction.set_rollback(True, using=other)
+        return execute(sql, *arguments)
+
+    site.add(WAYS["function"](Handling(write_to_other), {}))
+    with connection.execute_wrapper(log_slow_statement):
+        assert (site.send().status_code, rows()) == (201, 1)
+
+
+@postgres_only
+@pytest.mark.parametrize("status", [201, 200], ids=["sealed", "released"])
+def test_a_database_that_the_view_has_not_used_gets_no_statement(site, in_atomic_requests, other, third, status):
+    """Behind a pooler it would take a connection, and requests could wait for each other's for ever."""
+    for alias in ("default", other, third):
+        in_atomic_requests(True, alias)
+
+    def read_times():
+        with connection.cursor() as cursor:
+            sessions = [connections[alias].connection.info.backend_pid for alias in (other, third)]
+            cursor.execute("SELECT pg_stat_clear_snapshot()")
+            cursor.execute("SELECT query_start FROM pg_stat_activity WHERE pid = ANY(%s) ORDER BY pid", [sessions])
+            return cursor.fetchall()
+
+    def handle(call):
+        before.extend(read_times())
+        return Reply(status, {})
+
+    before = []
+    site.add(WAYS["function"](Handling(handle), {"outcomes": OutcomeRules(by_status={200: Decision.RELEASE})}))
+    assert (site.send().status_code, records(), read_times()) == (status, status == 201, before)
