@@ -125,12 +125,13 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _wait(self, error: IdempotencyError) -> Any:
         """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
-        retries = self.request.retries
+        # Without the last two, Celery would show monitors the arguments that the caller has hidden.
+        kept = {name: self.request.get(name) for name in ("retries", "argsrepr", "kwargsrepr")}
         self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
-            return self._retry(exc=error, countdown=error.retry_after, of_wait={"retries": retries})
+            return self._retry(exc=error, countdown=error.retry_after, of_wait={**kept})
         finally:
-            self.request.retries = retries
+            self.request.retries = kept["retries"]
 
     def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
         """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextvars import ContextVar, copy_context
+from contextvars import copy_context
 from types import MethodType
 from typing import Any
 
@@ -74,13 +74,14 @@ def to_async(view: Callable[..., HttpResponseBase]) -> Callable[..., Awaitable[H
     in_thread = sync_to_async(view)
 
     async def to_the_end(*args: Any, **kwargs: Any) -> HttpResponseBase:
-        variables: dict[ContextVar[Any], Any] = {}
+        context = copy_context()  # Reports of errors would show the values of a dict, such as an API key.
 
         async def run() -> HttpResponseBase:
+            nonlocal context
             try:
                 return await in_thread(*args, **kwargs)
             finally:
-                variables.update(copy_context())
+                context = copy_context()
 
         task = asyncio.ensure_future(run())
         cancelled = None
@@ -90,8 +91,8 @@ def to_async(view: Callable[..., HttpResponseBase]) -> Callable[..., Awaitable[H
             except asyncio.CancelledError as error:
                 cancelled = error
         # The task had its own context. A middleware or an error page may read what the view set, such as the language.
-        for variable, value in variables.items():
-            variable.set(value)
+        for variable in context:
+            variable.set(context[variable])
         # An error of the view comes before the cancellation, so that Django logs it.
         response = task.result()
         if cancelled is not None:

@@ -69,9 +69,12 @@ def describe_caller(key: IdempotencyKey) -> str:
     caller = unquote(key.scope.partition(" ")[0])
     kind, colon, number = caller.partition(":")
     try:
-        return f"{apps.get_model(kind)._meta.verbose_name} {number}"  # noqa: SLF001 - documented
+        model = apps.get_model(kind)
     except (LookupError, ValueError):
         return f"{Truncator(kind).chars(13)}:{Truncator(number).chars(9)}" if colon else Truncator(caller).chars(9)
+    # The row of an API key may stand in for a user, and its primary key may be the secret.
+    shown = number if hasattr(model, "USERNAME_FIELD") else Truncator(number).chars(9)
+    return f"{model._meta.verbose_name} {shown}"  # noqa: SLF001 - documented
 
 
 def describe_request(key: IdempotencyKey) -> str:

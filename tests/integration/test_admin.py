@@ -80,6 +80,7 @@ class TestList:
             ("session:a1b2c3d4e5f6a1b2c3d4e5f6", "session:a1b2c3d4…"),
             ("a1b2c3d4e5f6a1b2c3d4e5f6", "a1b2c3d4…"),
             ("company%20a:7", "company a:7"),
+            ("sessions.session:0123456789abcdef", "session 01234567…"),
         ],
     )
     def test_a_caller_that_may_be_a_credential_is_not_shown_whole(self, viewer, caller, shown):

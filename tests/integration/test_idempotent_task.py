@@ -502,6 +502,13 @@ class TestDelivery:
         with pytest.raises(KeyReused):
             worker.work()
 
+    def test_arguments_stay_hidden_from_monitors(self, worker):
+        hidden = {"argsrepr": "(***)", "kwargsrepr": "{***}"}
+        worker.declare(raising(InProgress()), "hidden").apply_async([7], **hidden)
+        with pytest.raises(Retry):
+            worker.work()
+        assert hidden.items() <= worker.next().headers.items()
+
     def test_other_errors_are_retried_as_the_project_says(self, worker):
         worker.declare(raising(OSError()), "failing", autoretry_for=(OSError,)).delay(7)
         for _ in range(5):

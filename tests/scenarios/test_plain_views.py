@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
@@ -233,3 +234,15 @@ def test_a_hook_that_is_cancelled_does_not_stop_the_others(site):
 
     site.add(idempotent_view(endpoint="order")(order))
     assert (site.send().status_code, rows()) == (201, 1)
+
+
+def test_the_report_of_an_asynchronous_view_shows_no_context_variable():
+    api_key = ContextVar[str]("api_key")
+
+    async def view():
+        api_key.set("the secret".upper())
+        raise LookupError
+
+    with pytest.raises(LookupError) as raised:
+        asyncio.run(to_async(to_sync(view))())
+    assert "THE SECRET" not in repr([entry.locals for entry in raised.traceback[1:]])
