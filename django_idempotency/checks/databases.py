@@ -148,7 +148,8 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
             "As the owner of the tables: GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_key, "
             "idempotency_key_in_flight, idempotency_key_sealed, idempotency_outcome_count, "
             "idempotency_oldest_in_flight TO that role. If it lacks EXECUTE, also GRANT EXECUTE ON ALL FUNCTIONS IN "
-            "SCHEMA public TO that role, or in the schema of the tables.",
+            "SCHEMA public TO that role, or in the schema of the tables. If it lacks a policy, ALTER TABLE … DISABLE "
+            "ROW LEVEL SECURITY.",
         )
         return
     yield from _cover(alias, read_reach(connection), layout.may_create, terms)

@@ -77,6 +77,10 @@ WHERE NOT has_table_privilege(needed.relation, needed.privilege)
 UNION ALL
 SELECT 'EXECUTE on ' || name FROM unnest(%(functions)s::text[]) AS name
 WHERE NOT has_function_privilege(to_regproc(name), 'EXECUTE')
+UNION ALL
+SELECT 'a policy of row-level security on ' || name
+FROM unnest(ARRAY['idempotency_key', 'idempotency_key_in_flight', 'idempotency_key_sealed']) AS name
+WHERE row_security_active(name) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = name::regclass)
 """
 
 _MAY_CREATE = """

@@ -1212,6 +1212,13 @@ class TestDatabases:
         assert ids(messages) == {"E035"}
         assert "EXECUTE on idempotency_claim_v1" in text(messages)
 
+    def test_row_level_security_that_hides_all_keys(self, cursor, role):
+        cursor.execute("ALTER TABLE idempotency_key ENABLE ROW LEVEL SECURITY")
+        cursor.execute("ALTER TABLE idempotency_key_sealed ENABLE ROW LEVEL SECURITY")
+        cursor.execute("CREATE POLICY everybody ON idempotency_key_sealed USING (true)")
+        role(*OF_KEYS, *OF_COUNTS)
+        assert "needs a policy of row-level security on idempotency_key." in text(of_database())
+
     def test_what_counts_take_is_needed_where_there_are_counts(self, cursor, role, settings):
         role(*OF_KEYS)
         said = text(of_database())
