@@ -341,3 +341,33 @@ def test_another_form_in_the_place_of_one_that_was_sent_does_not_free_its_key(br
     browser.open("/done/")
     browser.driver.back()
     assert browser.one("[name=idempotency_key]").get_attribute("value") == key
+
+
+def test_a_row_that_htmx_sends_does_not_get_the_key_of_the_row_before_it(browser):
+    first, _ = Group.objects.bulk_create([Group(name="one"), Group(name="two")])
+    browser.open("/queue/?by_htmx")
+    browser.ask("new FormData(document.forms[0])")
+    used = browser.one("form:first-of-type [name=idempotency_key]").get_attribute("value")
+    first.delete()
+    browser.open("/done/")
+    browser.driver.back()
+    assert browser.one("[name=idempotency_key]").get_attribute("value") != used
+
+
+def test_forms_that_were_not_sent_cost_nothing_when_the_page_changes(browser):
+    """If each of them looked for its successor, the next page of a long list would freeze the tab."""
+    browser.open("/thank/?many")
+    counting = """
+        const [done] = arguments;
+        let searches = 0;
+        document.querySelectorAll = () => (searches++, []);
+        document.body.replaceChildren();
+        setTimeout(() => done(searches));
+    """
+    assert browser.driver.execute_async_script(counting) == 0
+
+
+def test_a_text_in_the_state_of_the_history_stays(browser):
+    browser.open("/thank/")
+    sending = 'history.replaceState("step 2", ""); new FormData(document.forms[0]); return history.state'
+    assert browser.ask(sending) == "step 2"

@@ -171,7 +171,8 @@ ROWS = QUEUE.replace("{{ group.pk }}/", "/thank/").replace(
 @never_cache
 def queue(request):
     """Has a form for each group, so that another one is the first when the first one is gone."""
-    return TemplateResponse(request, engines["django"].from_string(QUEUE), {"groups": Group.objects.order_by("pk")})
+    page = QUEUE.replace("action=", "hx-post=") if "by_htmx" in request.GET else QUEUE
+    return TemplateResponse(request, engines["django"].from_string(page), {"groups": Group.objects.order_by("pk")})
 
 
 @never_cache

@@ -12,6 +12,8 @@
   // A key outside a form belongs to a script, such as that of htmx.
   const findFields = () => [...document.querySelectorAll("form input[name=idempotency_key]")];
 
+  const findAction = (form) => form.getAttribute("hx-post") ?? form.getAttribute("action") ?? "";
+
   function keepKeys() {
     // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
     const [visit] = performance.getEntriesByType("navigation");
@@ -19,43 +21,42 @@
       writeSent({});
     }
     const fields = findFields();
+    const original = new WeakSet(fields);
     const descriptions = fields.map(({ form }) => describeForm(form));
     const all = descriptions.flat();
     descriptions.forEach(([exact, ...rough], index) => {
       const position = descriptions.slice(0, index).filter(([other]) => other === exact).length;
       const unambiguous = rough.filter((each) => all.indexOf(each) === all.lastIndexOf(each));
-      keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
+      keepKey(fields[index], [`${exact} ${position}`, ...unambiguous], original);
     });
-    forgetReplaced(fields);
   }
 
   // A page that stays may put a fresh form in the place of one that was sent. A spinner or another form does not count.
-  function forgetReplaced(fields) {
-    const kindOf = ({ form }) => hash([form.getAttribute("action"), [...findElements(form)].map(({ name }) => name)]);
-    const kinds = new Map(fields.map((field) => [field, kindOf(field)]));
-    const replaces = (old) => (other) =>
-      !kinds.has(other) && other.value !== old.value && kindOf(other) === kinds.get(old);
-    const isReplaced = (field) => !field.isConnected && findFields().some(replaces(field));
-    const forget = () => {
-      const gone = fields.filter(isReplaced).map(({ value }) => value);
-      if (gone.length) {
-        fields = fields.filter(({ value }) => !gone.includes(value));
-        writeSent(Object.fromEntries(Object.entries(readSent() ?? {}).filter(([, { key }]) => !gone.includes(key))));
+  // Returns a function that begins to watch for that. Hundreds of forms that all watch would freeze the page.
+  function forgetIfReplaced(field, original) {
+    const nameFields = ({ form }) => JSON.stringify([...findElements(form)].map(({ name }) => name));
+    const [action, names] = [findAction(field.form), nameFields(field)];
+    const isOfSameKind = (other) => findAction(other.form) === action && nameFields(other) === names;
+    const replaces = (other) => !original.has(other) && other.value !== field.value && isOfSameKind(other);
+    const observer = new MutationObserver(() => {
+      if (!field.isConnected && findFields().some(replaces)) {
+        observer.disconnect();
+        writeSent(Object.fromEntries(Object.entries(readSent() ?? {}).filter(([, { key }]) => key !== field.value)));
       }
-    };
-    new MutationObserver(forget).observe(document, { childList: true, subtree: true });
+    });
+    return () => observer.observe(document, { childList: true, subtree: true });
   }
 
   // Returns what a form can be recognised by, from exact to rough. The rows of a list may differ only in a button or a
   // hidden field. But the same form may come back with another button, or with the current time in a hidden field.
   function describeForm(form) {
-    const action = form.getAttribute("action") ?? "";
+    const action = findAction(form);
     const hidden = readHidden(form);
     const buttons = [...findElements(form)].filter(({ type }) => type === "submit").map(describeButton);
     return [{ action, hidden, buttons }, { action, hidden }, { action, buttons }, { action }].map(hash);
   }
 
-  function keepKey(field, names) {
+  function keepKey(field, names, original) {
     const { form } = field;
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
     const buttons = new Map([...findElements(form)].map((element) => [element, describeButton(element)]));
@@ -68,6 +69,10 @@
     let sentBy = before?.button;
     let unchanged = null;
     let isTouched = false;
+    const watch = forgetIfReplaced(field, original);
+    if (isSent) {
+      watch();
+    }
 
     // Another content is another order only if a person has changed it. Scripts do so too: an editor fills in its field
     // when the form is sent, and a captcha has another token each time. So remember what is there when the person
@@ -89,6 +94,7 @@
     const rememberKey = () => {
       const sent = { key: field.value, button: sentBy };
       const all = readSent();
+      watch();
       // Browsers limit how often the history may change, and a script may read the form at each keystroke.
       if (field.isConnected && names.some((name) => JSON.stringify(all?.[name]) !== JSON.stringify(sent))) {
         writeSent({ ...all, ...Object.fromEntries(names.map((name) => [name, sent])) });
@@ -141,7 +147,10 @@
     } catch {
       // As above, or the storage is full. The state has to be enough then.
     }
-    history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
+    // A text or a list of the page has no room for them.
+    if ((history.state ?? {}).constructor === Object) {
+      history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
+    }
   }
 
   // FNV-1a. Hidden fields may be large or secret, so they are not stored.
