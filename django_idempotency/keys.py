@@ -18,8 +18,8 @@ from .core.keys import parse_key
 
 __all__ = ["from_body", "from_form", "from_header"]
 
-FORM_FIELD = "idempotency_key"
-"""The name of the hidden field that the template tag ``idempotency_key`` puts into a form."""
+FORM_FIELD = "_idempotency_key"
+"""The hidden field of the template tag ``idempotency_key``. The model of a payment often has a field of that name."""
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ def from_body(field: str) -> KeyFinder:
 
 
 from_form = KeyFinder(
-    f"the hidden field {FORM_FIELD}, which the template tag of this name puts into a form", from_body(FORM_FIELD)
+    f"the hidden field {FORM_FIELD}, which the template tag idempotency_key puts into a form", from_body(FORM_FIELD)
 )
 """Find the key that the template tag ``idempotency_key`` has put into a form."""
 

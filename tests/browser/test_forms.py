@@ -283,7 +283,7 @@ def test_a_script_stops_only_the_first_click_and_sends_the_form_without_its_butt
 
 
 @pytest.mark.parametrize(
-    "change", ["value = 'new'", "outerHTML = '<input type=hidden name=idempotency_key value=new>'"]
+    "change", ["value = 'new'", "outerHTML = '<input type=hidden name=_idempotency_key value=new>'"]
 )
 def test_a_key_that_the_page_has_replaced_after_a_success_does_not_come_back(browser, change):
     browser.open("/thank/?by_script&fetched_anew")
@@ -291,7 +291,7 @@ def test_a_key_that_the_page_has_replaced_after_a_success_does_not_come_back(bro
     for _ in range(2):
         browser.one("button").click()
         assert browser.driver.execute_async_script("status_of_response.then(arguments[0])") == 200
-        browser.ask(f"arguments[0].{change}", browser.one("[name=idempotency_key]"))
+        browser.ask(f"arguments[0].{change}", browser.one("[name=_idempotency_key]"))
         browser.open("/done/")
         browser.driver.back()
     assert Group.objects.count() == 2
@@ -312,11 +312,11 @@ def test_a_form_that_is_fetched_with_the_script_keeps_its_fresh_key(browser):
     fetching = """
         const [done] = arguments;
         const form = document.querySelector("form").cloneNode(true);
-        form.idempotency_key.value = "fresh";
+        form._idempotency_key.value = "fresh";
         form.querySelector("button").name = "lock";
         const script = document.createElement("script");
         script.src = document.querySelector("script").src;
-        script.onload = () => done(form.idempotency_key.value);
+        script.onload = () => done(form._idempotency_key.value);
         document.body.prepend(form, script);
     """
     assert browser.driver.execute_async_script(fetching) == "fresh"
@@ -331,27 +331,16 @@ def test_a_click_counts_after_a_script_has_read_hundreds_of_forms(browser):
 
 
 def test_another_form_in_the_place_of_one_that_was_sent_does_not_free_its_key(browser):
-    newsletter = "<form><input type=hidden name=idempotency_key value=new><input name=email></form>"
+    newsletter = "<form><input type=hidden name=_idempotency_key value=new><input name=email></form>"
     browser.open("/thank/?by_script&fetched_anew")
-    key = browser.one("[name=idempotency_key]").get_attribute("value")
+    key = browser.one("[name=_idempotency_key]").get_attribute("value")
     fill_in(browser)
     browser.one("button").click()
     assert browser.driver.execute_async_script("status_of_response.then(arguments[0])") == 200
     browser.ask("document.body.innerHTML = arguments[0]", newsletter)
     browser.open("/done/")
     browser.driver.back()
-    assert browser.one("[name=idempotency_key]").get_attribute("value") == key
-
-
-def test_a_row_that_htmx_sends_does_not_get_the_key_of_the_row_before_it(browser):
-    first, _ = Group.objects.bulk_create([Group(name="one"), Group(name="two")])
-    browser.open("/queue/?by_htmx")
-    browser.ask("new FormData(document.forms[0])")
-    used = browser.one("form:first-of-type [name=idempotency_key]").get_attribute("value")
-    first.delete()
-    browser.open("/done/")
-    browser.driver.back()
-    assert browser.one("[name=idempotency_key]").get_attribute("value") != used
+    assert browser.one("[name=_idempotency_key]").get_attribute("value") == key
 
 
 def test_forms_that_were_not_sent_cost_nothing_when_the_page_changes(browser):

@@ -33,7 +33,7 @@ def browser(settings):
 def hidden(response):
     """The hidden fields of the form in a page."""
     found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', response.content.decode())
-    assert {"csrfmiddlewaretoken", "idempotency_key"} <= dict(found).keys()
+    assert {"csrfmiddlewaretoken", "_idempotency_key"} <= dict(found).keys()
     return dict(found)
 
 
@@ -59,7 +59,7 @@ def test_a_form_with_errors_leaves_its_key_free(browser, page):
     fields = hidden(browser.get(page))
     shown_again = browser.post(page, fields | {"name": ""})
     assert (shown_again.status_code, IdempotencyKey.objects.count()) == (200, 0)
-    assert hidden(shown_again)["idempotency_key"] != fields["idempotency_key"]
+    assert hidden(shown_again)["_idempotency_key"] != fields["_idempotency_key"]
     assert browser.post(page, fields | {"name": "one"}).status_code == 302
     assert browser.post(page, hidden(shown_again) | {"name": "two"}).status_code == 302
     assert Group.objects.count() == 2
@@ -77,10 +77,10 @@ def test_another_token_of_a_page_that_was_restored_is_no_other_content(browser):
 
 def test_a_form_without_the_tag_says_what_is_missing(browser):
     fields = hidden(browser.get("/add/")) | {"name": "one"}
-    fields.pop("idempotency_key")
+    fields.pop("_idempotency_key")
     refused = browser.post("/add/", fields)
     assert (refused.status_code, Group.objects.count()) == (400, 0)
-    assert "which the template tag of this name puts into a form" in refused.json()["detail"]
+    assert "which the template tag idempotency_key puts into a form" in refused.json()["detail"]
 
 
 @pytest.mark.full
@@ -175,7 +175,7 @@ class TestAdmin:
 
     def test_a_request_without_a_key_works_as_ever(self, browser):
         fields = hidden(browser.get("/shop/auth/group/add/")) | {"name": "one"}
-        fields.pop("idempotency_key")
+        fields.pop("_idempotency_key")
         assert browser.post("/shop/auth/group/add/", fields).status_code == 302
 
     def test_a_form_that_changes_an_object_can_add_another_one(self, browser):

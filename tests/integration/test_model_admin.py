@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from urllib.parse import urlencode
 from uuid import uuid4
 
 import pytest
@@ -27,12 +29,21 @@ urlpatterns = [path("admin/", site.urls)]
 
 @pytest.mark.urls(__name__)
 def test_an_admin_may_pass_its_form_to_another_one(committed, admin_client):
-    form = {"name": "new", "idempotency_key": str(uuid4())}
+    form = {"name": "new", "_idempotency_key": str(uuid4())}
     responses = [admin_client.post("/admin/auth/group/add/", form) for _ in range(2)]
     assert [response.status_code for response in responses] == [302, 302]
     assert Group.objects.count() == 1
     # A middleware may send the same request through the view again, for example after a deadlock.
     assert not any(response.wsgi_request.idempotent_admin for response in responses)
+
+
+@pytest.mark.urls(__name__)
+def test_a_model_may_have_a_field_named_idempotency_key(committed, admin_client):
+    page = admin_client.get("/admin/auth/group/add/").content.decode()
+    (hidden,) = re.findall(r'name="(\w*idempotency_key)" value="(.+?)"', page)
+    form = urlencode([hidden, ("name", "new"), ("idempotency_key", "")])
+    response = admin_client.post("/admin/auth/group/add/", form, "application/x-www-form-urlencoded")
+    assert (response.status_code, Group.objects.count()) == (302, 1)
 
 
 def test_a_unit_test_need_not_have_a_site():
@@ -59,7 +70,7 @@ def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user
     model_admin = type("Groups", (IdempotentModelAdmin,), {"message_user": lambda *_: None, **own})(Group, site)
     group = Group.objects.create(name="old")
     for button in ("_save", "_continue"):
-        request = rf.post("/", {"name": "new", "idempotency_key": "a-key", button: "1"})
+        request = rf.post("/", {"name": "new", "_idempotency_key": "a-key", button: "1"})
         request.user, request.csrf_processing_done = admin_user, True
         response = model_admin.change_view(request, str(group.pk))
     assert (response.status_code, response["Idempotent-Replayed"]) == (302, "true")

@@ -101,7 +101,7 @@ document.querySelector("button").addEventListener("click", (event) => {
 </script>
 """,
     "createKey": '<script>function createKey() { return "of the page"; }</script>',
-    "without_form": '<div><input type="hidden" name="idempotency_key"></div>',
+    "without_form": '<div><input type="hidden" name="_idempotency_key"></div>',
     "elements": '<input name="elements" form="form">',
     "file": '<input type="file" name="receipt" form="form">',
     "captcha": """
@@ -171,8 +171,7 @@ ROWS = QUEUE.replace("{{ group.pk }}/", "/thank/").replace(
 @never_cache
 def queue(request):
     """Has a form for each group, so that another one is the first when the first one is gone."""
-    page = QUEUE.replace("action=", "hx-post=") if "by_htmx" in request.GET else QUEUE
-    return TemplateResponse(request, engines["django"].from_string(page), {"groups": Group.objects.order_by("pk")})
+    return TemplateResponse(request, engines["django"].from_string(QUEUE), {"groups": Group.objects.order_by("pk")})
 
 
 @never_cache

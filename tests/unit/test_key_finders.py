@@ -56,8 +56,8 @@ def test_a_body_that_is_no_json_has_no_key(body):
 
 
 def test_a_field_of_a_form():
-    url_encoded = post("idempotency_key=k-1", "application/x-www-form-urlencoded")
-    multipart = RequestFactory().post("/", {"idempotency_key": "k-1", "order.id": "o-1"})
+    url_encoded = post("_idempotency_key=k-1", "application/x-www-form-urlencoded")
+    multipart = RequestFactory().post("/", {"_idempotency_key": "k-1", "order.id": "o-1"})
     assert (read_key(url_encoded, from_form), read_key(multipart, from_form)) == ("k-1", "k-1")
     assert read_key(multipart, from_body("order.id")) == "o-1"
     from_paypal = post(b"txn_id=t-1&first_name=J%F6rg", "application/x-www-form-urlencoded; charset=windows-1252")
@@ -66,9 +66,9 @@ def test_a_field_of_a_form():
 
 def test_a_field_of_a_form_that_is_sent_by_patch():
     """As htmx does. Django parses only the forms of a POST."""
-    request = RequestFactory().patch("/", "idempotency_key=k-1&name=x", "application/x-www-form-urlencoded")
+    request = RequestFactory().patch("/", "_idempotency_key=k-1&name=x", "application/x-www-form-urlencoded")
     assert read_key(request, from_form) == "k-1"
-    assert request.body == b"idempotency_key=k-1&name=x"
+    assert request.body == b"_idempotency_key=k-1&name=x"
 
 
 @each(

@@ -10,9 +10,9 @@
   window[HAS_RUN] = true;
 
   // A key outside a form belongs to a script, such as that of htmx.
-  const findFields = () => [...document.querySelectorAll("form input[name=idempotency_key]")];
+  const findFields = () => [...document.querySelectorAll("form input[name=_idempotency_key]")];
 
-  const findAction = (form) => form.getAttribute("hx-post") ?? form.getAttribute("action") ?? "";
+  const findAction = (form) => form.getAttribute("action") ?? "";
 
   function keepKeys() {
     // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
@@ -176,7 +176,7 @@
   }
 
   function readHidden(form) {
-    const isToken = ({ name }) => ["idempotency_key", "csrfmiddlewaretoken"].includes(name);
+    const isToken = ({ name }) => ["_idempotency_key", "csrfmiddlewaretoken"].includes(name);
     const hidden = [...findElements(form)].filter((element) => element.type === "hidden" && !isToken(element));
     return hidden.map(({ name, value }) => [name, value]);
   }
@@ -191,8 +191,8 @@
   }
 
   function createKey() {
-    // crypto.randomUUID() exists on HTTPS only.
-    const bytes = crypto.getRandomValues(new Uint8Array(16));
+    // crypto.randomUUID() exists on HTTPS only. Sixteen bytes could look like a UUID of version 7, with a wrong time.
+    const bytes = crypto.getRandomValues(new Uint8Array(20));
     return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
   }
 
