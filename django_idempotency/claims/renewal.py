@@ -19,7 +19,7 @@ from django.db import Error as DatabaseFailure
 
 from ..conf import current
 from ..storage import leases
-from ..storage.connecting import background_connection
+from ..storage.connecting import background_connection, background_round
 from ..storage.errors import JUST_MOVING, sqlstate
 
 logger = logging.getLogger("django_idempotency")
@@ -121,11 +121,12 @@ class _Renewer:
         while True:
             due = self._wait_for_due()
             for alias, renewals in due.items():
-                try:
-                    self._renew(alias, renewals)
-                except Exception:
-                    # The thread must go on after a failure. The next round tries again within the lease.
-                    logger.exception("Leases on %r could not be renewed.", alias)
+                with background_round():
+                    try:
+                        self._renew(alias, renewals)
+                    except Exception:
+                        # The next round tries again within the lease.
+                        logger.exception("Leases on %r could not be renewed.", alias)
 
     def _wait_for_due(self) -> dict[str, list[Renewal]]:
         with self._changed:

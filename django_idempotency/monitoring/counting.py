@@ -22,7 +22,7 @@ from typing import Any
 from ..conf import current
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..signals import counted
-from ..storage.connecting import background_connection
+from ..storage.connecting import background_connection, background_round
 from ..storage.errors import error_class
 from . import history
 from .history import Line
@@ -99,7 +99,8 @@ class Tally:
     def _run(self) -> None:
         pause = SECONDS_BETWEEN_WRITES
         while not self._stop.wait(pause):
-            pause = SECONDS_BETWEEN_WRITES if self.flush() else min(2 * pause, LONGEST_PAUSE)
+            with background_round():
+                pause = SECONDS_BETWEEN_WRITES if self.flush() else min(2 * pause, LONGEST_PAUSE)
         self.flush()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
@@ -100,6 +101,19 @@ def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     finally:
         if has_turn:
             turn.release()
+
+
+@contextmanager
+def background_round() -> Iterator[None]:
+    """Do one round of the work of a background thread. Code of the project runs there too, such as log handlers."""
+    try:
+        try:
+            yield
+        finally:
+            # That code may have taken a connection from Django's pool, and no request ends here to give it back.
+            connections.close_all()
+    except Exception:  # noqa: BLE001 - The thread must go on. Its log may be what has failed.
+        traceback.print_exc()
 
 
 def _start_afresh() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -206,3 +207,12 @@ def test_counting_can_be_switched_off(monkeypatch, settings):
     report(RequestOutcome.NEW, "a")
     assert list(counting._tally._counts.values()) == [1]
     counting._tally._stop.set()
+
+
+def test_the_thread_goes_on_after_a_log_handler_has_failed(clock, paper, monkeypatch):
+    tally = Tally(paper, clock)
+    monkeypatch.setattr(tally._stop, "wait", Mock(side_effect=[False, True]))
+    monkeypatch.setattr(tally, "flush", flush := Mock(side_effect=[LookupError, True]))
+    tally.add("a", "new")
+    tally.close()
+    assert flush.call_count == 2
