@@ -21,7 +21,7 @@ from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
-from django.utils.encoding import force_str
+from django.utils.encoding import force_bytes, force_str
 
 from ..core.errors import MalformedBody, MalformedKey
 from ..core.fingerprint import (
@@ -138,12 +138,13 @@ def lend_body(request: HttpRequest) -> Iterator[None]:
     :raises MalformedBody: a part of the body is missing.
     """
     keep_readable(request)
+    is_parsed = _is_parsed(request)
     _rewind(request)  # A permission may have read the body before.
     try:
         yield
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
-    _rewind(request)
+    _rewind(request, is_parsed=is_parsed)
 
 
 @contextmanager
@@ -155,7 +156,8 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
     :raises ValueError: the code inside has raised another exception than MalformedKey.
     """
     keep_readable(request)
-    before = [(vars(each), dict(vars(each))) for each in (request, seen) if each is not None]
+    # Iterators, because reports of errors would show a dictionary with all cookies and headers.
+    before = [(each, iter(vars(each).copy().items())) for each in (request, seen) if each is not None]
     try:
         yield
     except MalformedKey:
@@ -165,19 +167,24 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
     finally:
         # The first read has replaced the stream by a file with the whole body.
         kept = {name: value for name, value in vars(request).items() if name in ("_stream", "close")}
-        for attributes, values in before:
-            attributes.clear()
-            attributes.update(values)
+        for each, attributes in before:
+            vars(each).clear()
+            vars(each).update(attributes)
         vars(request).update(kept)
         if _is_file(kept.get("_stream")):
             kept["_stream"].seek(0)
 
 
-def _rewind(request: Any) -> None:
-    if request._read_started and _is_file(request._stream):  # noqa: SLF001
+def _rewind(request: Any, *, is_parsed: bool = False) -> None:
+    if (is_parsed or request._read_started) and _is_file(request._stream):  # noqa: SLF001
         request._stream.seek(0)  # noqa: SLF001
         # The REST framework must go on reading request.body, which a middleware may have replaced.
-        request._read_started = hasattr(request, "_body")  # noqa: SLF001
+        request._read_started = is_parsed or hasattr(request, "_body")  # noqa: SLF001
+
+
+def _is_parsed(request: Any) -> bool:
+    """Return ``True`` if a form was parsed from the stream. If it looked unread, others would parse it again."""
+    return getattr(request, "_read_started", False) and _is_multipart(request) and hasattr(request, "_post")
 
 
 def read_body(request: HttpRequest) -> Body:
@@ -189,9 +196,10 @@ def read_body(request: HttpRequest) -> Body:
     if hasattr(request, "_body"):  # A middleware may have replaced it, for example to decrypt it.
         if _is_cut_off(request):
             raise MalformedBody(_BROKEN_OFF)
-        return _read_file(request, io.BytesIO(request.body))
+        return _read_file(request, io.BytesIO(force_bytes(request.body)))
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
+    is_parsed = _is_parsed(request)
     try:
         file = stream.keep() if isinstance(stream, _UnreadBody) else stream
         # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
@@ -203,7 +211,7 @@ def read_body(request: HttpRequest) -> Body:
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
     body = _read_file(request, file)
-    request._read_started = False  # type: ignore[attr-defined]  # noqa: SLF001
+    request._read_started = is_parsed  # type: ignore[attr-defined]  # noqa: SLF001
     return body
 
 
@@ -322,13 +330,14 @@ def _read_parsed_form(request: HttpRequest) -> Body:
 
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:
-    try:
+    sha256 = None
+    with suppress(AttributeError, ValueError):
         sha256 = digest_stream(upload)
-    except (AttributeError, ValueError) as error:
+    if sha256 is None or (upload.size and sha256 == hashlib.sha256().hexdigest()):
         raise ImproperlyConfigured(
             f"The file in {name!r} cannot be read from its start, so it cannot be compared with that of a retry. Look "
             "for an upload handler that keeps no file, or for a middleware or a decorator that closes the file."
-        ) from error
+        )
     media_type = _normalize_media_type(upload.content_type, getattr(upload, "content_type_extra", None))
     return FileDigest(name, upload.name or "", media_type, sha256)
 

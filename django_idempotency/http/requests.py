@@ -20,9 +20,9 @@ from django.contrib.auth import get_user_model
 from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, router
 from django.db.models import Model, QuerySet
-from django.http import HttpRequest
+from django.http import Http404, HttpRequest
 from django.http.request import HttpHeaders
-from django.urls import LocalePrefixPattern, Resolver404, get_resolver, get_urlconf
+from django.urls import LocalePrefixPattern, get_resolver, get_urlconf
 from django.utils.functional import Promise
 from django.utils.translation import override
 
@@ -201,7 +201,7 @@ def _remove_language(path: str, urlconf: Any) -> str:
     """Return a path without the language that ``i18n_patterns`` put there. Elsewhere, ``/fr/`` may be a country."""
     for each in get_resolver(urlconf).url_patterns:
         if isinstance(each.pattern, LocalePrefixPattern):
-            with suppress(Resolver404):
+            with suppress(Http404):  # A converter may raise one too.
                 each.resolve(path[1:])
                 return "/" + path[1:].removeprefix(each.pattern.language_prefix)
     return path

@@ -9,9 +9,10 @@ import pytest
 from django.conf.urls.i18n import i18n_patterns
 from django.contrib.auth.models import User
 from django.core.management import call_command
+from django.http import Http404
 from django.test import RequestFactory
 from django.urls import Resolver404, get_resolver, include, path, re_path, register_converter, resolve
-from django.urls.converters import IntConverter
+from django.urls.converters import IntConverter, StringConverter
 
 from django_idempotency import FingerprintRules
 from django_idempotency.http import requests
@@ -239,3 +240,15 @@ def test_a_new_user_with_the_id_of_a_deleted_one_gets_no_answer_that_the_deletio
     # The session of the client has the id alone.
     assert problem(site.send()) == "response-not-stored"
     assert handler.entered == 1
+
+
+def test_a_converter_of_another_url_may_raise_http404(site):
+    class Shop(StringConverter):
+        def to_python(self, value):
+            raise Http404
+
+    of_shop = path("<shop>/", lambda request, shop: None)
+    of_shop.pattern.converters["shop"] = Shop()
+    site.add(function(Handling(answers()), {}))
+    site.urlpatterns += i18n_patterns(of_shop, prefix_default_language=False)
+    assert site.send().status_code == 201

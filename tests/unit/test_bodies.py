@@ -11,12 +11,13 @@ from types import SimpleNamespace
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadhandler import FileUploadHandler
+from django.http import RawPostDataException
 from django.test import AsyncRequestFactory, RequestFactory
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.errors import MalformedBody
 from django_idempotency.core.fingerprint import Content, EmptyBody, JsonBody, MultipartBody, OpaqueBody, fingerprint
-from django_idempotency.http.bodies import read_body
+from django_idempotency.http.bodies import keep_readable, lend_body, lend_request, read_body
 from tests.support.multipart import multipart
 
 FORM = "application/x-www-form-urlencoded"
@@ -256,3 +257,35 @@ def test_a_large_body_is_in_no_memory():
         tracemalloc.stop()
     assert peak < 6 * 2**20
     assert sum(len(chunk) for chunk in iter(lambda: request.read(2**20), b"")) == size
+
+
+def test_a_form_that_was_parsed_does_not_look_unread():
+    """A middleware that logs bodies would read the whole upload, and fail after the COMMIT."""
+    request = upload(files=[("page", b"content")])
+    keep_readable(request)
+    assert request.FILES
+    with lend_body(request):
+        pass
+    read_body(request)
+    with pytest.raises(RawPostDataException):
+        assert request.body
+
+
+def test_a_middleware_may_replace_the_body_by_a_text():
+    request = post(b'{"A": 1}')
+    request._body = request.body.decode().lower()
+    assert print_of(request) == print_of(post(b'{"a": 1}'))
+
+
+def test_an_empty_stand_in_for_a_file_is_not_compared():
+    """All files of one name would be the same."""
+    request = upload(files=[("page", b"content")])
+    request.FILES["page"].file = io.BytesIO()
+    with pytest.raises(ImproperlyConfigured, match="keeps no file"):
+        read_body(request)
+
+
+def test_the_report_of_a_key_that_could_not_be_observed_shows_no_header():
+    with pytest.raises(ValueError, match=r"^$") as raised, lend_request(post(HTTP_AUTHORIZATION="a secret"), None):
+        raise LookupError
+    assert "a secret" not in repr([entry.locals for entry in raised.traceback[1:]])
