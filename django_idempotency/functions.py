@@ -21,7 +21,7 @@ from .claims.transactions import RequestTransactions
 from .conf import current
 from .core.arguments import build_reader, by_name, task_of
 from .core.documents import as_document
-from .core.errors import AnonymousScope, ResponseNotStored
+from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
 from .core.keys import check_key
 from .core.outcome_rules import OutcomeRules
@@ -216,6 +216,11 @@ def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer
     depth = len(connection.atomic_blocks)
     try:
         answer = _claim_and_act(request, policy, act)
+    except InProgress as error:
+        # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
+        if depth and connection.needs_rollback:
+            raise TransactionConflict from error
+        raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.
         if (claim := current_claim.get()) is not None and claim is not outer:

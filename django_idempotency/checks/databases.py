@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 
 from django.core.checks import CheckMessage
@@ -19,6 +19,7 @@ from ..retention.partitions import read_reach
 from ..storage import inspection
 from ..storage.errors import error_class, sqlstate
 from ..storage.mariadb import refusal, write_nothing
+from ..storage.schema import is_missing
 from ..storage.transactions import time_limit
 from .health import health
 from .ids import found
@@ -40,6 +41,8 @@ def database_faults(alias: str, terms: Terms) -> Iterator[CheckMessage]:
                 f"A table on {alias!r} is locked, and requests may wait for it too.",
                 "Find out who holds the lock, or waits for it. It may be VACUUM FULL, DROP TABLE or a backup.",
             )
+        elif is_missing(error):
+            yield from _lacking(alias, ["a table of this app"])
         elif sqlstate(error) == "25006":
             yield _read_only(alias)
         elif sqlstate(error) == _NO_RIGHT:
@@ -131,15 +134,7 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
 def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
     alias, layout = connection.alias, inspection.layout(connection)
     if layout.missing:
-        if sys.argv[1:2] == ["migrate"]:
-            return  # It is the remedy.
-        yield found(
-            "E032",
-            f"{alias!r} lacks {', '.join(layout.missing)}.",
-            "The migrations create them: do not replace these by MIGRATION_MODULES, and restore dumps with their "
-            f"functions. If a dump was restored without the tables, run manage.py migrate --fake {_APP} zero "
-            f"--database {alias}, and then migrate {_APP} --database {alias}.",
-        )
+        yield from _lacking(alias, layout.missing)
         return
     if layout.denied:
         yield found(
@@ -153,6 +148,18 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
         )
         return
     yield from _cover(alias, read_reach(connection), layout.may_create, terms)
+
+
+def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
+    if sys.argv[1:2] == ["migrate"]:
+        return  # It is the remedy.
+    yield found(
+        "E032",
+        f"{alias!r} lacks {', '.join(missing)}.",
+        "The migrations create them: do not replace these by MIGRATION_MODULES, and restore dumps with their "
+        f"functions. If a dump was restored without the tables, run manage.py migrate --fake {_APP} zero "
+        f"--database {alias}, and then migrate {_APP} --database {alias}.",
+    )
 
 
 def _cover(alias: str, cover: timedelta, may_create: bool, terms: Terms) -> Iterator[CheckMessage]:

@@ -251,7 +251,7 @@ def _delete_chunk(alias: str, rows: QuerySet[IdempotencyKey]) -> int:
     if not connections[alias].features.has_select_for_update_skip_locked:
         # Not by delete(): an audit log that listens to deletions would copy each response.
         return rows._raw_delete(alias)  # noqa: SLF001
-    free = [(str(each),) for each in rows.select_for_update(skip_locked=True).values_list("id", flat=True)]
+    free = [(each.hex,) for each in rows.select_for_update(skip_locked=True).values_list("id", flat=True)]
     with connections[alias].cursor() as cursor:
         # One by one: for several ids, MariaDB may read the whole table, and wait for each row that somebody has locked.
         cursor.executemany("DELETE FROM idempotency_key WHERE id = %s", free)

@@ -155,7 +155,8 @@ def renew(connection: Any, leases: list[tuple[UUID, UUID, float]]) -> set[UUID]:
 
 def _is_renewed(cursor: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
     try:
-        cursor.execute(_RENEW, (seconds, str(id), str(owner_token)))
+        # Without dashes, which a project with has_native_uuid_field = False does not store.
+        cursor.execute(_RENEW, (seconds, id.hex, owner_token.hex))
     except OperationalError as error:
         # The owner is sealing the claim, or another request is taking it over. The next renewal finds out.
         if sqlstate(error) in _TAKEN:

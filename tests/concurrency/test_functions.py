@@ -6,12 +6,17 @@ import os
 import signal
 import subprocess
 import sys
+import threading
+from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 
 import pytest
-from django.db import transaction
+from django.db import connection, transaction
 
-from django_idempotency.core.errors import InProgress, LeaseLost
+from django_idempotency import IdempotencyMode
+from django_idempotency.core.errors import InProgress, LeaseLost, TransactionConflict
+from django_idempotency.functions import once
 from tests.support import invoices
 from tests.support.leases import let_leases_lapse, states
 from tests.support.servers import url_of_tests
@@ -54,6 +59,24 @@ def test_a_twin_of_one_that_joined_a_transaction_waits_and_keeps_its_own(crowd):
     assert other["amount"] == 1
     assert invoices.atomic(7) == first
     assert [invoices.written(order) for order in (7, 8)] == [1, 1]
+
+
+@pytest.mark.skipif(connection.vendor != "mysql", reason="the others undo only the claim")
+def test_a_caller_that_has_lost_its_writes_in_a_deadlock_is_not_told_to_skip_a_key(crowd):
+    nothing = once(key="{order}", name="tests.nothing", mode=IdempotencyMode.ATOMIC, max_wait=timedelta(seconds=20))(
+        lambda order: None
+    )
+    both_have_one = threading.Barrier(2)
+
+    def take(first, second):
+        with suppress(TransactionConflict), transaction.atomic():
+            nothing(first)
+            both_have_one.wait(30)
+            nothing(second)
+            return True
+
+    started = [crowd.start(take, *orders) for orders in ((1, 2), (2, 1))]
+    assert {each.result(60) for each in started} == {True, None}
 
 
 KILLED = "import django; django.setup(); from tests.support import invoices; invoices.{}(7)"

@@ -298,3 +298,34 @@ def test_a_transaction_that_begins_again_after_the_claim_notices_a_deadlock_too(
             require_whole(connections[alias])
     finally:
         transactions.roll_back()
+
+
+def test_a_project_may_store_uuids_as_text(backend, keys, monkeypatch):
+    """As those do that began before Django 5.0."""
+
+    def store_as(kind):
+        IdempotencyKey.objects.using(keys.alias).all().delete()
+        columns = f"MODIFY id {kind} NOT NULL, MODIFY owner_token {kind} NOT NULL"
+        backend.laboratory.do(f"ALTER TABLE idempotency_key {columns}", alias=keys.alias)
+
+    monkeypatch.setattr(connections[keys.alias].features, "has_native_uuid_field", False)
+    store_as("char(32)")
+    try:
+        mine, expired = keys.own(new_claim()), keys.sealed(new_claim(), retention=-7200.0)
+        assert leases.renew(connections[keys.alias], [(mine.id, mine.owner_token, 60.0)]) == {mine.id}
+        list(pruning.prune(keys.alias))
+        assert keys.count(expired) == 0
+    finally:
+        store_as("uuid")
+
+
+def test_a_missing_table_does_not_stop_the_migrations_that_make_it(backend, settings, monkeypatch):
+    lab, alias = backend.laboratory, backend.session().alias
+    settings.IDEMPOTENCY = {"DATABASES": (alias,)}
+    lab.do("RENAME TABLE idempotency_key TO missing", alias=alias)
+    try:
+        assert [fault.id for fault in check_databases([alias])] == ["django_idempotency.E032"]
+        monkeypatch.setattr("sys.argv", ["manage.py", "migrate"])
+        assert check_databases([alias]) == []
+    finally:
+        lab.do("RENAME TABLE missing TO idempotency_key", alias=alias)
