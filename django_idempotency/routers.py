@@ -31,7 +31,9 @@ class KeyRouter:
         found: set[type[Model]] = set()
         for label in self._labels:
             found |= {apps.get_model(label)} if "." in label else {*apps.get_app_config(label).get_models()}
-        return frozenset(found)
+        # The table of a ManyToManyField belongs to the model that has the field.
+        everything: list[Any] = apps.get_models(include_auto_created=True)
+        return frozenset(found | {each for each in everything if each._meta.auto_created in found})  # noqa: SLF001
 
     def db_for_write(self, model: type[Model], **hints: Any) -> str | None:
         from .claims.claim import current_claim

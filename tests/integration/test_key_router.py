@@ -96,6 +96,13 @@ def test_what_is_not_split_up_and_code_without_a_key_are_left_to_django(eu):
     assert seen == [[eu, "default"], ["default", "default"]]
 
 
+def test_the_table_of_a_many_to_many_field_follows_its_model(eu):
+    def look(request):
+        return HttpResponse(" ".join(router.db_for_write(each.through) for each in (Group.permissions, User.groups)))
+
+    assert post(look, eu).content.decode() == f"{eu} default"
+
+
 def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
     class Receipt:
         def delay(self, pk, alias):
