@@ -693,6 +693,12 @@ def test_a_partition_that_was_vacuumed_while_empty_is_still_read_by_its_index(la
     assert by_index >= 60
 
 
+def test_a_function_that_forbids_sequential_scans_compiles_no_plan(shared_lab):
+    """For a partition without an index, PostgreSQL would do so at each call, for about a second."""
+    asked = "SELECT DISTINCT 'jit=off' = ANY(proconfig) FROM pg_proc WHERE 'enable_seqscan=off' = ANY(proconfig)"
+    assert shared_lab.rows(asked) == [(True,)]
+
+
 @pytest.mark.full
 def test_a_publication_of_all_tables_does_not_stop_claims_from_moving(lab):
     keys = Keys(lab.session())

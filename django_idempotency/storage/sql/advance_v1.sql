@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION idempotency_advance_v1(
     p_durable boolean  -- COMMIT follows, and then a call to another system relies on it
 ) RETURNS boolean LANGUAGE plpgsql
 SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
     ignored text;

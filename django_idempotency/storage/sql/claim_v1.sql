@@ -20,6 +20,8 @@ CREATE OR REPLACE FUNCTION idempotency_claim_v1(
 ) RETURNS text LANGUAGE plpgsql  -- 'claimed', 'waited', 'wrong_isolation', or the record as JSON
 -- For a partition that was vacuumed while empty, the planner prefers a sequential scan, and would keep that plan.
 SET enable_seqscan = off
+-- If a partition has no index, that makes the plan look so expensive that each call would compile it for a second.
+SET jit = off
 -- For locks that are taken before the body begins, such as that of a row type. The body changes it.
 SET lock_timeout = '2s'
 AS $$

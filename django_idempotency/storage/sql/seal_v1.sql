@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION idempotency_seal_v1(
     p_commits boolean DEFAULT false  -- COMMIT follows in the same message: raise if it must not run
 ) RETURNS text LANGUAGE plpgsql
 SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
     sealed_rows regclass := 'idempotency_key_sealed';  -- a variable: over a literal, the planner would look once

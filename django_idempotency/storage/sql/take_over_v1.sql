@@ -12,6 +12,7 @@ CREATE OR REPLACE FUNCTION idempotency_take_over_v1(
     p_max_wait double precision  -- seconds
 ) RETURNS boolean LANGUAGE plpgsql
 SET enable_seqscan = off
+SET jit = off
 AS $$
 DECLARE
     session_lock_timeout constant text := current_setting('lock_timeout');
