@@ -73,7 +73,7 @@ def _read_ids(key: Any) -> Iterator[tuple[str, str, bool]]:
 def _read_answer(key: Any) -> Iterator[str]:
     """Yield the ids in the header ``Location`` and in the body of an answer."""
     for header, value in key.response_headers or ():
-        if header.lower() == "location":
+        if header.lower() == "location" and key.response_status < 300:  # A redirect may lead to a row of any kind.
             with suppress(ValueError):  # The view may have sent what a client wrote.
                 yield urlsplit(value).path.rstrip("/").rpartition("/")[2]
     if key.response_body is not None:

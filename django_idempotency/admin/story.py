@@ -50,6 +50,12 @@ _REDIRECTED = Verdict(
     _WAIT,
     gettext_lazy("A redirect does not say whether it went through. Look at the payments."),
 )
+_SHOWN = Verdict(
+    "open",
+    gettext_lazy("Answered with a page"),
+    _WAIT,
+    gettext_lazy("The page may have said that it was declined. Look at the payments."),
+)
 _DECLINED = Verdict(
     "good",
     gettext_lazy("Declined"),
@@ -89,7 +95,14 @@ def judge(key: Any) -> Verdict:
         return _FAILED if key.response_status >= 500 else _DECLINED
     if key.response_status >= 300:
         return _REDIRECTED
+    if key.response_status == 200 and _is_page(key):
+        return _SHOWN
     return _DONE if state == "sealed" else _DONE_LONG_AGO
+
+
+def _is_page(key: Any) -> bool:
+    headers = key.response_headers or ()
+    return any(name.lower() == "content-type" and value.startswith("text/html") for name, value in headers)
 
 
 def tell_story(key: Any) -> list[tuple[str, str]]:

@@ -180,6 +180,11 @@ class TestStory:
             (answered, "Done once", "It went through. You don't need to pay again."),
             (lambda user: answered(user, status=402), "Declined", "To try again, please start from the beginning."),
             (lambda user: answered(user, status=302), "Sent to another page", "We are still checking"),
+            (
+                lambda user: answered(user, status=200, response_headers=[["Content-Type", "text/html"]]),
+                "Answered with a page",
+                "We are still checking",
+            ),
             (lambda user: answered(user, status=500), "Ended with an error", "Please don't pay again before"),
             (
                 lambda user: answered(user, expires_at=timezone.now()),
@@ -242,6 +247,8 @@ class TestStory:
             assert "secret" not in page
             assert str(account.pk) not in page, "this person may not see accounts"
         assert "charge ch_1" in text(support.get(page_of(in_flight)))
+        redirect = answered(alice, key="third", status=302, response_headers=by_location.response_headers)
+        assert link not in support.get(page_of(redirect)).content.decode()
 
     @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL has schemas")
     def test_rows_of_a_table_that_only_the_schemas_of_tenants_have_are_left_out(self, support, alice):
