@@ -242,10 +242,10 @@ class TransactionalClaim(Claim):
 
     def _commit(self, result: HandlerResult) -> bool:
         """:raises BrokenTransaction: the claim, its effect and its seal are not committed."""
-        self._require_unbroken(result)  # A wrapper of the seal may have used another database.
         # Check this before other databases commit, and before a broken savepoint is rolled back with the seal in it.
         require_commit(self.block.connection)
         self._leave_savepoint()
+        self._require_unbroken(result)  # A wrapper of the last statements may have used another database.
         self.transactions.commit(last=self.store.alias)
         return True
 

@@ -76,9 +76,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
 
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
-    with outage_reported():  # The project may look up the database of a tenant.
-        alias = database_for(policy, request.scope)
-    row = _build_row(request, policy)
+    alias, row = database_for(policy, request.scope), _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
     try:
@@ -189,7 +187,8 @@ def database_for(policy: ResolvedPolicy, scope: str) -> str:
     :raises ImproperlyConfigured: the setting DATABASES does not list it, so no sweeper would look there.
     """
     using = policy.using
-    alias = using(scope) if callable(using) else using or router.db_for_write(IdempotencyKey)
+    with outage_reported():  # The project may look up the database of a tenant.
+        alias = using(scope) if callable(using) else using or router.db_for_write(IdempotencyKey)
     if alias not in current().DATABASES:
         raise ImproperlyConfigured(
             f"The keys of {endpoint_of(scope)} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list: "

@@ -291,6 +291,7 @@ class Block:
 
 def _enter_again(atomic: transaction.Atomic, connection: BaseDatabaseWrapper) -> None:
     """Open a block for Django to end. The response is decided, so no error may replace it."""
+    close_if_left_open(connection)
     for _ in range(2):  # The session may have ended meanwhile.
         try:
             atomic.__enter__()

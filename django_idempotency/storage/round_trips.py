@@ -124,6 +124,7 @@ def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
         getattr(driver, "_autocommit", None) is False
         and driver.pgconn.transaction_status == IDLE
         and driver.isolation_level is driver.read_only is driver.deferrable is None
+        and driver.prepare_threshold != 0  # It would prepare the message, which cannot have several statements then.
     )
 
 

@@ -103,7 +103,7 @@ def check_constraints(connection: BaseDatabaseWrapper) -> None:
     :raises django.db.Error: a constraint is violated.
     """
     # Behind a pooler, a first statement would wait for a connection that the view has not needed.
-    if connection.vendor == "postgresql" and is_begun(connection):
+    if _status(connection) == IN_TRANSACTION:
         send_past_wrappers(connection, "SET CONSTRAINTS ALL IMMEDIATE")
 
 

@@ -11,7 +11,8 @@ import logging
 
 import psycopg
 import pytest
-from django.db import Error, connection, connections, transaction
+from django.contrib.auth.models import Group
+from django.db import Error, IntegrityError, connection, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_idempotency import Decision, IdempotencyMode, OutcomeRules
@@ -251,3 +252,32 @@ def test_a_database_that_the_view_has_not_used_gets_no_statement(site, in_atomic
     before = []
     site.add(WAYS["function"](Handling(handle), {"outcomes": OutcomeRules(by_status={200: Decision.RELEASE})}))
     assert (site.send().status_code, records(), read_times()) == (status, status == 201, before)
+
+
+@postgres_only
+def test_a_wrapper_that_breaks_another_database_at_the_last_statement_is_no_success(site, in_atomic_requests, other):
+    in_atomic_requests(True, "default")
+    in_atomic_requests(True, other)
+
+    def log_statement(execute, sql, *arguments):
+        if sql.startswith("RELEASE"):
+            transaction.set_rollback(True, using=other)
+        return execute(sql, *arguments)
+
+    site.add(WAYS["function"](Handling(answers()), {}))
+    site.client("ann")
+    with connection.execute_wrapper(log_statement):
+        assert (problem(site.send()), rows()) == ("broken-transaction", 0)
+
+
+@postgres_only
+def test_a_refusal_may_follow_an_error_on_one_of_three_databases(site, in_atomic_requests, other, third):
+    def refuse(call):
+        with contextlib.suppress(IntegrityError):
+            Group.objects.using(third).bulk_create([Group(name="twice"), Group(name="twice")])
+        return Reply(409, {})
+
+    for alias in ("default", other, third):
+        in_atomic_requests(True, alias)
+    site.add(WAYS["function"](Handling(refuse), {}))
+    assert site.send().status_code == 409
