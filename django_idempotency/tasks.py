@@ -125,8 +125,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _wait(self, error: IdempotencyError) -> Any:
         """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
-        # Without the last two, Celery would show monitors the arguments that the caller has hidden.
-        kept = {name: self.request.get(name) for name in ("retries", "argsrepr", "kwargsrepr")}
+        # Without the last three, Celery would show arguments and store results that the caller has hidden.
+        kept = {name: self.request.get(name) for name in ("retries", "argsrepr", "kwargsrepr", "ignore_result")}
         self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
             return self._retry(exc=error, countdown=error.retry_after, of_wait={**kept})

@@ -13,6 +13,9 @@ from .errors import AnonymousScope
 # could forge a line in a log.
 _UNSAFE_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
 
+WITHOUT_KEY = "nobody"
+"""The principal of an operation whose request has come without a key."""
+
 
 def build_scope(principal: str | None, endpoint: str) -> str:
     """Return principal and endpoint, such as ``user:5 shop.views.ChargeViewSet:create:POST``.

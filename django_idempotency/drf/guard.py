@@ -59,6 +59,8 @@ class Guard:
         self._methods = {*map(str.lower, UNSAFE_METHODS), (request.method or "").lower()}
         self._patched = {"initial", "handle_exception"}
         """The names of the view's attributes that this guard has replaced."""
+        self._before = vars(view).copy()
+        """The attributes of the view. In a local variable, reports of errors would show them."""
         self._was_reached = False
         """Whether a handler was called. The key is claimed once, even if a ``dispatch`` calls a second handler."""
         self._is_running = False
@@ -72,10 +74,8 @@ class Guard:
 
     def call(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         """Call ``dispatch`` with guarded handlers, and return the response to send."""
-        attributes = vars(self._view)
-        before = attributes.copy()
         try:
-            with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
+            with self._exchange, self._exchange.outage_refused(self._find_unclaimed):
                 self._guard_handlers()
                 return self._finish(self._dispatch(dispatch, args, kwargs))
         except IdempotencyError as error:
@@ -85,9 +85,9 @@ class Guard:
         finally:
             # A project's own dispatch may try the same view once more, which needs a guard of its own.
             for name in self._patched:
-                attributes.pop(name, None)
-                if name in before:
-                    attributes[name] = before[name]
+                vars(self._view).pop(name, None)
+                if name in self._before:
+                    vars(self._view)[name] = self._before[name]
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         try:
@@ -159,21 +159,22 @@ class Guard:
             return better
         return error
 
-    def _has_unclaimed_key(self) -> bool:
-        """Return ``True`` if the request needs its key claimed, and reached no handler that would have claimed it."""
+    def _find_unclaimed(self) -> str | None:
+        """Return the endpoint if the request needs its key claimed, and reached no handler that would have done so."""
         if self._was_reached or not has_key(self._request, elsewhere=self._key_elsewhere):
-            return False
+            return None
         method = (self._request.method or "").lower()
         try:
-            return find_policy(self._view, method, getattr(self._view, method, None), self._view.request) is not None
+            policy = find_policy(self._view, method, getattr(self._view, method, None), self._view.request)
         except DatabaseFailure:
-            return True  # The policy depends on the caller, whom nobody can look up now.
+            return _name_endpoint(self._view, method)  # The policy depends on the caller, whom nobody can look up now.
+        return None if policy is None else _name_endpoint(self._view, method, policy.endpoint)
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             self._exchange.finish(response)
             return replace_content(response, self._replacement)
-        if 200 <= response.status_code < 300 and not self._has_failed and self._has_unclaimed_key():
+        if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin."
@@ -216,13 +217,10 @@ class _ViewSource(KeySource):
     def __init__(
         self, view: IdempotencyMixin, request: Request, policy: ResolvedPolicy, method: str, handler: Handler
     ) -> None:
-        action, name = getattr(view, "action", None), getattr(handler, "__name__", "")
-        action = action if isinstance(action, str) else None  # Only viewsets reserve this name.
-        super().__init__(
-            request, policy, endpoint_name(_name_of(type(view)), action, request.method or "", policy.endpoint)
-        )
+        super().__init__(request, policy, _name_endpoint(view, request.method or "", policy.endpoint))
+        name = getattr(handler, "__name__", "")
         self._view = view
-        is_usual = name in (method, action) and method == (request.method or "").lower()
+        is_usual = name in (method, getattr(view, "action", None)) and method == (request.method or "").lower()
         self._handler = "" if is_usual else f"{method} {name}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
@@ -235,6 +233,11 @@ class _ViewSource(KeySource):
     def read_content(self) -> Content:
         content = self._view.get_idempotency_fingerprint(self.request, self.policy)
         return replace(content, handler=self._handler) if self._handler else content
+
+
+def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:
+    action = getattr(view, "action", None)  # Only viewsets reserve this name.
+    return endpoint_name(_name_of(type(view)), action if isinstance(action, str) else None, method, named)
 
 
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)

@@ -55,6 +55,10 @@ def _extend_handlers(cls: Any, own: type) -> None:
 class _ContractSchema(_Base):
     """Goes in front of the schema class of a protected view."""
 
+    def __get__(self, view: Any, owner: Any) -> Any:
+        # A schema remembers its view, so threads cannot share one. The default of the REST framework is new each time.
+        return super(_ContractSchema, self if view is None else copy(self)).__get__(view, owner)
+
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
         if operation is not None and (policy := self._find_policy(method)) is not None:

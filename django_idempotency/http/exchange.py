@@ -32,7 +32,7 @@ from ..core.fingerprint import Content, EmptyBody
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
-from ..core.scope import build_scope, names_nobody
+from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode, RecordedResponse
 from ..failpoints import hit_failpoint
 from ..keys import FORM_FIELD
@@ -130,21 +130,23 @@ class Exchange:
         vars(self._request).setdefault("sensitive_post_parameters", "__ALL__")
 
     @contextmanager
-    def outage_refused(self, has_unclaimed_key: Callable[[], bool]) -> Iterator[None]:
+    def outage_refused(self, find_unclaimed: Callable[[], str | None]) -> Iterator[None]:
         """Run a view in this block that authenticates its caller before ``admit``.
 
+        :param find_unclaimed: returns the endpoint if the request has a key that is not claimed yet.
         :raises StoreUnavailable: the database is down, and the request has a key.
         """
         try:
             yield
         except DatabaseFailure as error:
-            if not (is_out_of_reach(error) and has_unclaimed_key()):
+            if not (is_out_of_reach(error) and (endpoint := find_unclaimed())):
                 raise
+            report(RequestOutcome.UNAVAILABLE, endpoint)
             self.is_in_charge = True
             self._hide_fields()
             raise report_outage(error) from error
         except IdempotencyError as error:  # The authentication may call a function under once.
-            self.is_in_charge = self.is_in_charge or (_has_failed(error) and has_unclaimed_key())
+            self.is_in_charge = self.is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
             raise
 
     @contextmanager
@@ -179,7 +181,7 @@ class Exchange:
             self._unprotected = counted_as, source.endpoint
             return None
         # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.
-        nobody, content = build_scope("nobody", source.endpoint), Content("", "", EmptyBody())
+        nobody, content = build_scope(WITHOUT_KEY, source.endpoint), Content("", "", EmptyBody())
         return KeyedRequest(nobody, str(uuid4()), content, counted_as=counted_as)
 
     def _read_keyed(self, source: KeySource, key: str) -> KeyedRequest:

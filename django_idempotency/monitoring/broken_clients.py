@@ -14,6 +14,7 @@ from django.db.models import Count, F, Window
 from django.db.models.functions import Lag
 from django.utils.translation import gettext as _
 
+from ..core.scope import WITHOUT_KEY
 from ..retention.chunks import latest
 from ..storage.ages import span
 from ..storage.dialects import Now
@@ -70,7 +71,8 @@ def count_repeats(alias: str) -> list[Sign]:
     before = Window(Lag("claimed_at"), partition_by=[F("fingerprint"), F("scope")], order_by=["claimed_at", "id"])
     for chunk in latest(connections[alias]):
         recent = chunk.annotate(endpoint=endpoint_of_scope(), age=span(Now(), F("claimed_at"))).filter(age__lt=_DAY)
-        repeating = recent.annotate(apart=span(F("claimed_at"), before)).filter(
+        keyed = recent.exclude(scope__startswith=f"{WITHOUT_KEY} ")
+        repeating = keyed.annotate(apart=span(F("claimed_at"), before)).filter(
             apart__lte=timedelta(seconds=REPEAT_SECONDS)
         )
         records.update(dict(recent.values_list("endpoint").annotate(Count("pk"))))

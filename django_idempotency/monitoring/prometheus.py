@@ -64,7 +64,7 @@ class GaugesOfDatabases(Collector):
                 continue
             finally:
                 # Servers of metrics answer in threads of their own, whose connections nobody else closes.
-                if was_closed:
+                if was_closed and connection.connection is not None:
                     connection.close()
             for (name, value), family in zip(vars(found).items(), families, strict=True):
                 if value is not None or name == "oldest_in_flight_seconds":

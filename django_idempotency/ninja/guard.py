@@ -87,16 +87,19 @@ class Guard:
 
     def _respond(self, handle: Callable[[], Any]) -> HttpResponseBase:
         try:
-            with self._exchange, self._exchange.outage_refused(self._has_unclaimed_key):
+            with self._exchange, self._exchange.outage_refused(self._find_unclaimed):
                 return self._exchange.finish(handle(), self._exception)
         except IdempotencyError as error:
             if not self._exchange.is_in_charge:
                 raise
             return problem_response(error)
 
-    def _has_unclaimed_key(self) -> bool:
-        is_before_claim = not is_in_force(self._request, self._policy)
-        return is_before_claim and has_key(self._request, elsewhere=self._policy.key is not None)
+    def _find_unclaimed(self) -> str | None:
+        """Return the endpoint if the request has a key that is not claimed yet."""
+        request, policy = self._request, self._policy
+        if is_in_force(request, policy) or not has_key(request, elsewhere=policy.key is not None):
+            return None
+        return endpoint_name(self._name, None, request.method or "", policy.endpoint)
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
         run_checks: Any = operation._run_checks  # noqa: SLF001 - see above

@@ -230,3 +230,16 @@ def test_the_schema_of_ninja():
     assert set(responses[400]["content"]) == {"application/json", "application/problem+json"}
     assert responses[400]["description"] == "No"
     assert [status for status in responses if "Idempotent-Replayed" in responses[status].get("headers", {})] == [201]
+
+
+def test_two_views_do_not_share_a_schema():
+    """Two threads may describe the API at the same time."""
+
+    class Pay(IdempotencyMixin, APIView):
+        post = handle()
+
+    Pay.schema = AutoSchema()
+    Pay.as_view()
+    views = [Pay(), Pay()]
+    schemas = [each.schema for each in views]
+    assert [each.view for each in schemas] == views

@@ -67,10 +67,11 @@ def test_a_key_for_each_attempt_is_told_from_other_requests(keys, monkeypatch):
         attempts(keys, callers, 1, fingerprint=b"f" * 32, principal=principal)
     for _ in range(3):
         attempts(keys, others, 1)
+    attempts(keys, others, 2, principal="nobody")  # requests without a key, whose content is not compared
     attempts(keys, old, 3)
     long_ago = timezone.now() - timedelta(hours=25)
     IdempotencyKey.objects.using(keys.alias).filter(scope__endswith=old).update(claimed_at=long_ago)
-    assert [found(keys, endpoint) for endpoint in endpoints] == [(5, 6), (0, 4), (0, 2), (0, 3), None]
+    assert [found(keys, endpoint) for endpoint in endpoints] == [(5, 6), (0, 4), (0, 2), (0, 5), None]
     (sign,) = broken_clients.find_signs(keys.alias)
     assert (sign.endpoint, sign.repeats, sign.records) == (minted, 5, 6)
     monkeypatch.setattr(broken_clients, "REPEAT_SECONDS", 12)

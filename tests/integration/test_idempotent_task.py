@@ -503,7 +503,7 @@ class TestDelivery:
             worker.work()
 
     def test_arguments_stay_hidden_from_monitors(self, worker):
-        hidden = {"argsrepr": "(***)", "kwargsrepr": "{***}"}
+        hidden = {"argsrepr": "(***)", "kwargsrepr": "{***}", "ignore_result": True}
         worker.declare(raising(InProgress()), "hidden").apply_async([7], **hidden)
         with pytest.raises(Retry):
             worker.work()

@@ -142,3 +142,16 @@ django.setup()
     ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False, timeout=60)
     assert ran.returncode != 0
     assert 'the extra "prometheus"' in ran.stderr
+
+
+@pytest.mark.full
+def test_a_scrape_in_an_event_loop_has_the_counters(committed):
+    """As that of make_asgi_app() is. Django allows no query there."""
+    script = """
+import asyncio
+async def scrape():
+    print(generate_latest().decode())
+report(RequestOutcome.NEW, "pay")
+asyncio.run(scrape())
+"""
+    assert 'django_idempotency_outcomes_total{endpoint="pay",outcome="new"} 1.0' in python(script)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import traceback
 
 import pytest
 from django.http import StreamingHttpResponse
@@ -226,3 +227,14 @@ class TestRenderers:
         for accepts in ("application/json", "text/html"):
             response = site.send(None, headers={"Accept": accepts})
             assert (response.status_code, response.json()) == (418, {"code": "missing-key"})
+
+
+def test_a_report_of_an_error_shows_no_attribute_of_the_view(site):
+    class Pay(IdempotencyMixin, APIView):
+        def post(self, request):
+            self.token = "the secret".upper()
+            raise LookupError
+
+    site.add(Pay.as_view())
+    frames = traceback.walk_tb(site.send().exc_info[2])
+    assert "THE SECRET" not in repr([frame.f_locals for frame, _ in frames])

@@ -9,21 +9,25 @@ from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 
 import pytest
-from django.db import OperationalError, connection, connections, transaction
+from django.db import OperationalError, close_old_connections, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
-from rest_framework.exceptions import APIException
+from rest_framework.exceptions import APIException, ValidationError
 
 from django_idempotency import IdempotencyPolicy
+from django_idempotency.core.errors import StoreUnavailable
+from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
+from django_idempotency.signals import counted
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.postgres import PostgresStore
+from tests.support.listening import Heard
 from tests.support.modes import LEASED
 from tests.support.waiting import eventually
 
 from .site import Handling, effect, problem, records, rows
-from .table import answers
+from .table import answers, raises
 from .ways import Reply, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -99,12 +103,27 @@ class TestOutOfReach:
             assert_unavailable(site.send())
 
     @postgres_only
+    def test_it_is_counted_while_the_caller_is_authenticated(self, site, monkeypatch):
+        site.add(viewset(Handling(answers()), {"endpoint": "pay"}))
+        site.client("ann")
+        connection.close()
+        with monkeypatch.context() as patched:
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            counted.connect(receiver := Heard())
+            assert_unavailable(site.send())
+        assert [(each["outcome"].value, each["endpoint"]) for each in receiver.all] == [
+            ("unavailable", "pay:create:POST")
+        ]
+
+    @postgres_only
     def test_while_the_database_of_a_tenant_is_looked_up(self, site, monkeypatch):
         site.add(anonymous(Handling(answers()), using=lambda scope: "other" if rows() else "default"))
         connection.close()
         with monkeypatch.context() as patched:
             patched.setitem(connection.settings_dict, "PORT", "1")
             assert_unavailable(site.send(user=None))
+            with pytest.raises(StoreUnavailable):
+                once(key="{order}", name="tests.of_a_tenant", using=lambda scope: rows())(lambda order: None)(7)
 
     @postgres_only
     def test_while_the_policy_depends_on_who_calls(self, site, monkeypatch):
@@ -389,3 +408,32 @@ def test_the_connection_is_usable_after_an_outage(site, away):
         assert_unavailable(site.send())
     with transaction.atomic():
         assert rows() == 0
+
+
+@postgres_only
+def test_a_driver_may_prepare_each_statement(site, monkeypatch):
+    site.add(anonymous(Handling(answers()), mode=LEASED))
+    connection.close()
+    with monkeypatch.context() as patched:
+        patched.setitem(connection.settings_dict, "OPTIONS", {"server_side_binding": True, "prepare_threshold": 0})
+        status = site.send(user=None).status_code
+        connection.close()
+    assert (status, rows()) == (201, 1)
+
+
+@pytest.mark.skipif("connection.vendor != 'mysql'", reason="only its driver asks the server to switch autocommit on")
+def test_a_session_that_ends_right_after_a_rollback_breaks_no_later_request(site, in_atomic_requests, monkeypatch):
+    def roll_back_and_end():
+        patched.undo()
+        connection._rollback()
+        with own_connection("default") as other, other.cursor() as cursor:
+            cursor.execute(f"KILL {connection.connection.thread_id()}")
+
+    in_atomic_requests()
+    handler = Handling(raises(ValidationError), answers())
+    site.add(viewset(handler, {"scope": lambda request: "all"}, authentication_classes=[], permission_classes=[]))
+    with monkeypatch.context() as patched:
+        patched.setattr(connection, "_rollback", roll_back_and_end)
+        site.send(user=None)
+    close_old_connections()  # as a server does after each request
+    assert (site.send(user=None).status_code, rows()) == (201, 1)
