@@ -245,7 +245,9 @@ class TransactionalClaim(Claim):
         # Check this before other databases commit, and before a broken savepoint is rolled back with the seal in it.
         require_commit(self.block.connection)
         self._leave_savepoint()
-        self._require_unbroken(result)  # A wrapper of the last statements may have used another database.
+        # A wrapper of the last statements may have broken this transaction, or another one.
+        require_commit(self.block.connection, is_next=False)
+        self._require_unbroken(result)
         self.transactions.commit(last=self.store.alias)
         return True
 

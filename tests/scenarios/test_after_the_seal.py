@@ -281,3 +281,24 @@ def test_a_refusal_may_follow_an_error_on_one_of_three_databases(site, in_atomic
         in_atomic_requests(True, alias)
     site.add(WAYS["function"](Handling(refuse), {}))
     assert site.send().status_code == 409
+
+
+@postgres_only
+def test_no_database_commits_before_one_that_a_wrapper_has_broken_under_a_refusal(site, in_atomic_requests, other):
+    in_atomic_requests(True, "default")
+    in_atomic_requests(True, other)
+
+    def decline(call):
+        Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
+        return Reply(402, {})
+
+    def log_statement(execute, sql, *arguments):
+        result = execute(sql, *arguments)
+        if sql.startswith("RELEASE"):
+            fails_and_swallows()
+        return result
+
+    site.add(WAYS["function"](Handling(decline), {}))
+    site.client("ann")
+    with connection.execute_wrapper(log_statement):
+        assert (problem(site.send()), rows()) == ("broken-transaction", 0)
