@@ -21,7 +21,7 @@ from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
-from django.utils.encoding import force_bytes, force_str
+from django.utils.encoding import force_str
 
 from ..core.errors import MalformedBody, MalformedKey
 from ..core.fingerprint import (
@@ -139,7 +139,7 @@ def lend_body(request: HttpRequest) -> Iterator[None]:
     """
     keep_readable(request)
     is_parsed = _is_parsed(request)
-    _rewind(request)  # A permission may have read the body before.
+    _rewind(request, is_parsed=is_parsed)  # A permission may have read the body before.
     try:
         yield
     except UnreadablePostError as error:
@@ -175,8 +175,8 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
             kept["_stream"].seek(0)
 
 
-def _rewind(request: Any, *, is_parsed: bool = False) -> None:
-    if (is_parsed or request._read_started) and _is_file(request._stream):  # noqa: SLF001
+def _rewind(request: Any, *, is_parsed: bool) -> None:
+    if getattr(request, "_read_started", False) and _is_file(request._stream):  # noqa: SLF001
         request._stream.seek(0)  # noqa: SLF001
         # The REST framework must go on reading request.body, which a middleware may have replaced.
         request._read_started = is_parsed or hasattr(request, "_body")  # noqa: SLF001
@@ -196,7 +196,8 @@ def read_body(request: HttpRequest) -> Body:
     if hasattr(request, "_body"):  # A middleware may have replaced it, for example to decrypt it.
         if _is_cut_off(request):
             raise MalformedBody(_BROKEN_OFF)
-        return _read_file(request, io.BytesIO(force_bytes(request.body)))
+        raw: Any = request.body
+        return _read_file(request, io.BytesIO(raw.encode() if isinstance(raw, str) else raw))
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = _is_parsed(request)

@@ -41,6 +41,7 @@ from ..signals import report
 from ..storage.errors import is_out_of_reach
 from ..storage.transactions import find_last_commit
 from .asynchronous import shield_coroutines
+from .bodies import lend_body
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -186,7 +187,8 @@ class Exchange:
 
     def _read_keyed(self, source: KeySource, key: str) -> KeyedRequest:
         with outage_reported():
-            principal = source.read_principal()
+            with lend_body(self._request):
+                principal = source.read_principal()
             if names_nobody(principal) and by_user(source.request) is None:
                 raise AnonymousScope
             scope, content = build_scope(principal, source.endpoint), source.read_content()

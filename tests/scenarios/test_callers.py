@@ -9,14 +9,15 @@ import pytest
 from django.conf.urls.i18n import i18n_patterns
 from django.contrib.auth.models import User
 from django.core.management import call_command
-from django.http import Http404
+from django.http import Http404, HttpResponse
 from django.test import RequestFactory
 from django.urls import Resolver404, get_resolver, include, path, re_path, register_converter, resolve
 from django.urls.converters import IntConverter, StringConverter
 
 from django_idempotency import FingerprintRules
-from django_idempotency.http import requests
+from django_idempotency.http import idempotent_view, requests
 from django_idempotency.scopes import GENERIC
+from tests.support.multipart import multipart
 from tests.support.tables import each
 
 from .site import KEY, Handling, assert_replays, problem
@@ -248,7 +249,15 @@ def test_a_converter_of_another_url_may_raise_http404(site):
             raise Http404
 
     of_shop = path("<shop>/", lambda request, shop: None)
-    of_shop.pattern.converters["shop"] = Shop()
+    of_shop.pattern.converters = {"shop": Shop()}
     site.add(function(Handling(answers()), {}))
     site.urlpatterns += i18n_patterns(of_shop, prefix_default_language=False)
     assert site.send().status_code == 201
+
+
+def test_a_scope_may_read_a_form_whose_bytes_the_view_reads(site):
+    site.add(
+        idempotent_view(endpoint="pay", scope=lambda request: request.POST["shop"])(lambda r: HttpResponse(r.body))
+    )
+    body, content_type = multipart([("shop", "acme")], [])
+    assert site.send(body=body, content_type=content_type).content == body

@@ -264,16 +264,17 @@ def test_a_form_that_was_parsed_does_not_look_unread():
     request = upload(files=[("page", b"content")])
     keep_readable(request)
     assert request.FILES
-    with lend_body(request):
-        pass
+    with lend_body(request), pytest.raises(RawPostDataException):
+        assert request.body
     read_body(request)
     with pytest.raises(RawPostDataException):
         assert request.body
 
 
-def test_a_middleware_may_replace_the_body_by_a_text():
+@pytest.mark.parametrize("body", ['{"a": 1}', bytearray(b'{"a": 1}')], ids=["str", "bytearray"])
+def test_a_middleware_may_replace_the_body_by_another_type(body):
     request = post(b'{"A": 1}')
-    request._body = request.body.decode().lower()
+    request._body = body
     assert print_of(request) == print_of(post(b'{"a": 1}'))
 
 
