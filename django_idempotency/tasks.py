@@ -125,13 +125,14 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _wait(self, error: IdempotencyError) -> Any:
         """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
-        # Without the last three, Celery would show arguments and store results that the caller has hidden.
-        kept = {name: self.request.get(name) for name in ("retries", "argsrepr", "kwargsrepr", "ignore_result")}
+        # Without these options, Celery would show arguments and store results that the caller has hidden.
+        kept = {name: value for name, value in vars(self.request).items() if name in _HIDING}
+        retries = self.request.retries
         self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
-            return self._retry(exc=error, countdown=error.retry_after, of_wait={**kept})
+            return self._retry(exc=error, countdown=error.retry_after, of_wait={**kept, "retries": retries})
         finally:
-            self.request.retries = kept["retries"]
+            self.request.retries = retries
 
     def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
         """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""
@@ -231,6 +232,8 @@ def _reject(reason: object) -> Any:
     time.sleep(1)  # The broker delivers the message again at once.
     return Reject(reason, requeue=True)
 
+
+_HIDING = ("argsrepr", "kwargsrepr", "ignore_result")
 
 _SENT = "idempotency_retry"
 """The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""

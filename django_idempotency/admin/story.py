@@ -101,6 +101,8 @@ def judge(key: Any) -> Verdict:
 
 
 def _is_page(key: Any) -> bool:
+    if key.response_body == b"":
+        return False  # Django calls it HTML, but it is the usual answer to a webhook.
     headers = key.response_headers or ()
     return any(name.lower() == "content-type" and value.startswith("text/html") for name, value in headers)
 

@@ -185,6 +185,13 @@ class TestStory:
                 "Answered with a page",
                 "We are still checking",
             ),
+            (
+                lambda user: answered(
+                    user, status=200, response_headers=[["Content-Type", "text/html"]], response_body=b""
+                ),
+                "Done once",
+                "It went through.",
+            ),
             (lambda user: answered(user, status=500), "Ended with an error", "Please don't pay again before"),
             (
                 lambda user: answered(user, expires_at=timezone.now()),
