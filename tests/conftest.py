@@ -68,7 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for item in items
         if any(item.get_closest_marker(tier) for tier in later)
         # The others skip what does not fit their database. These would be skipped everywhere but in CI.
-        or (item.path.name == "test_mariadb_store.py" and connection.vendor != "mysql")
+        or (item.get_closest_marker("mariadb") and connection.vendor != "mysql")
     ]
     if left_out:
         config.hook.pytest_deselected(items=left_out)

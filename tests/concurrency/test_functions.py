@@ -12,7 +12,7 @@ from datetime import timedelta
 from functools import partial
 
 import pytest
-from django.db import connection, transaction
+from django.db import transaction
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import InProgress, LeaseLost, TransactionConflict
@@ -61,9 +61,9 @@ def test_a_twin_of_one_that_joined_a_transaction_waits_and_keeps_its_own(crowd):
     assert [invoices.written(order) for order in (7, 8)] == [1, 1]
 
 
-@pytest.mark.skipif(connection.vendor != "mysql", reason="the others undo only the claim")
+@pytest.mark.mariadb
 def test_a_caller_that_has_lost_its_writes_in_a_deadlock_is_not_told_to_skip_a_key(crowd):
-    nothing = once(key="{order}", name="tests.nothing", mode=IdempotencyMode.ATOMIC, max_wait=timedelta(seconds=20))(
+    nothing = once(key="{order}", name="tests.deadlock", mode=IdempotencyMode.ATOMIC, max_wait=timedelta(seconds=20))(
         lambda order: None
     )
     both_have_one = threading.Barrier(2)

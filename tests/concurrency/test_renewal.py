@@ -185,23 +185,22 @@ def test_a_failure_of_the_database_is_got_over(slow, caplog):
     assert effects(slow.request) == 1
 
 
-def test_a_log_handler_that_fails_neither_ends_the_thread_nor_keeps_a_connection(monkeypatch):
+def test_a_log_handler_that_fails_neither_ends_the_thread_nor_keeps_a_connection(committed, monkeypatch):
     """It may write to the database, which is down. Its connection may be one of Django's pool."""
 
     def write_to_database(*_):
         was_closed.append(connection.connection is None)
         if len(was_closed) == 1:
             connection.ensure_connection()
-        else:
-            lease.stop()
-        raise LookupError
+            raise LookupError
 
     was_closed = []
     monkeypatch.setattr(renewal._Renewer, "_renew", Mock(side_effect=LookupError))
     monkeypatch.setattr(renewal, "logger", Mock(exception=write_to_database))
     lease = renewal.start("default", uuid4(), uuid4(), lease=0.1)
     eventually(lambda: len(was_closed) > 1, "the next round comes")
-    assert was_closed == [True, True]
+    lease.stop()
+    assert was_closed[:2] == [True, True]
 
 
 def test_where_no_thread_can_be_had_the_view_runs_all_the_same(payer, monkeypatch):

@@ -30,7 +30,7 @@ from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.modes import TRANSACTIONAL
 from tests.support.waiting import eventually
 
-pytestmark = on_mariadb
+pytestmark = [on_mariadb, pytest.mark.mariadb]
 
 WAITING = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query LIKE %s"
 

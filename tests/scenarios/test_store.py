@@ -19,16 +19,17 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
-from django_idempotency.signals import counted
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.postgres import PostgresStore
-from tests.support.listening import Heard
+from tests.support.listening import heard
 from tests.support.modes import LEASED
 from tests.support.waiting import eventually
 
 from .site import Handling, effect, problem, records, rows
 from .table import answers, raises
 from .ways import Reply, every_framework, function, viewset
+
+__all__ = ["heard"]
 
 pytestmark = pytest.mark.usefixtures("committed")
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
@@ -103,17 +104,14 @@ class TestOutOfReach:
             assert_unavailable(site.send())
 
     @postgres_only
-    def test_it_is_counted_while_the_caller_is_authenticated(self, site, monkeypatch):
+    def test_it_is_counted_while_the_caller_is_authenticated(self, site, monkeypatch, heard):
         site.add(viewset(Handling(answers()), {"endpoint": "pay"}))
         site.client("ann")
         connection.close()
         with monkeypatch.context() as patched:
             patched.setitem(connection.settings_dict, "PORT", "1")
-            counted.connect(receiver := Heard())
             assert_unavailable(site.send())
-        assert [(each["outcome"].value, each["endpoint"]) for each in receiver.all] == [
-            ("unavailable", "pay:create:POST")
-        ]
+        assert [(each["outcome"].value, each["endpoint"]) for each in heard.all] == [("unavailable", "pay:create:POST")]
 
     @postgres_only
     def test_while_the_database_of_a_tenant_is_looked_up(self, site, monkeypatch):
@@ -421,7 +419,7 @@ def test_a_driver_may_prepare_each_statement(site, monkeypatch):
     assert (status, rows()) == (201, 1)
 
 
-@pytest.mark.skipif("connection.vendor != 'mysql'", reason="only its driver asks the server to switch autocommit on")
+@pytest.mark.mariadb
 def test_a_session_that_ends_right_after_a_rollback_breaks_no_later_request(site, in_atomic_requests, monkeypatch):
     def roll_back_and_end():
         patched.undo()
