@@ -19,7 +19,7 @@ from .core.keys import parse_key
 __all__ = ["from_body", "from_form", "from_header"]
 
 FORM_FIELD = "_idempotency_key"
-"""The hidden field of the template tag ``idempotency_key``. The model of a payment often has a field of that name."""
+"""The hidden field of the template tag. Without the underscore, it would clash with a field of many models."""
 
 
 @dataclass(frozen=True)
