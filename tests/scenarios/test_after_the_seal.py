@@ -57,13 +57,17 @@ breaking = pytest.mark.parametrize(
 )
 
 
-@contextlib.contextmanager
 def after_each_seal(act):
-    """A wrapper of the project's that does something of its own behind our statement."""
+    return after_statements(act, "idempotency_seal", "UPDATE `idempotency_key` SET `state`")
+
+
+@contextlib.contextmanager
+def after_statements(act, *texts):
+    """A wrapper of the project's that does something of its own behind each statement with one of these texts."""
 
     def wrap(execute, sql, params, many, context):
         result = execute(sql, params, many, context)
-        if "idempotency_seal" in sql or sql.startswith("UPDATE `idempotency_key` SET `state`"):
+        if any(text in sql for text in texts):
             act()
         return result
 
@@ -221,13 +225,8 @@ def test_a_wrapper_cannot_break_another_database_while_constraints_are_checked(s
         Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
         return Reply(201, {})
 
-    def log_slow_statement(execute, sql, *arguments):
-        if "CONSTRAINTS" in sql:
-            transaction.set_rollback(True, using=other)
-        return execute(sql, *arguments)
-
     site.add(WAYS["function"](Handling(write_to_other), {}))
-    with connection.execute_wrapper(log_slow_statement):
+    with after_statements(lambda: transaction.set_rollback(True, using=other), "CONSTRAINTS"):
         assert (site.send().status_code, rows()) == (201, 1)
 
 
@@ -259,14 +258,9 @@ def test_a_wrapper_that_breaks_another_database_at_the_last_statement_is_no_succ
     in_atomic_requests(True, "default")
     in_atomic_requests(True, other)
 
-    def log_statement(execute, sql, *arguments):
-        if sql.startswith("RELEASE"):
-            transaction.set_rollback(True, using=other)
-        return execute(sql, *arguments)
-
     site.add(WAYS["function"](Handling(answers()), {}))
     site.client("ann")
-    with connection.execute_wrapper(log_statement):
+    with after_statements(lambda: transaction.set_rollback(True, using=other), "RELEASE"):
         assert (problem(site.send()), rows()) == ("broken-transaction", 0)
 
 
@@ -292,13 +286,7 @@ def test_no_database_commits_before_one_that_a_wrapper_has_broken_under_a_refusa
         Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
         return Reply(402, {})
 
-    def log_statement(execute, sql, *arguments):
-        result = execute(sql, *arguments)
-        if sql.startswith("RELEASE"):
-            fails_and_swallows()
-        return result
-
     site.add(WAYS["function"](Handling(decline), {}))
     site.client("ann")
-    with connection.execute_wrapper(log_statement):
+    with after_statements(fails_and_swallows, "RELEASE"):
         assert (problem(site.send()), rows()) == ("broken-transaction", 0)
