@@ -509,6 +509,14 @@ class TestDelivery:
             worker.work()
         assert hidden.items() <= worker.next().headers.items()
 
+    def test_a_message_of_another_producer_leaves_ignore_result_to_the_task(self, worker):
+        task = worker.declare(raising(InProgress()), "foreign", ignore_result=True)
+        task.push_request(id="an-id", args=[7], kwargs={}, called_directly=False)
+        with pytest.raises(Retry):
+            task(7)
+        task.pop_request()
+        assert worker.next().headers["ignore_result"] is True
+
     def test_other_errors_are_retried_as_the_project_says(self, worker):
         worker.declare(raising(OSError()), "failing", autoretry_for=(OSError,)).delay(7)
         for _ in range(5):
