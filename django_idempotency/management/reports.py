@@ -118,7 +118,6 @@ def report_each(
             fill(report)
         except FAILURES as error:
             report.error = explain(error, forbidden=forbidden)
-        finally:
             drop_if_broken(connections[report.database])
     return reports
 

@@ -349,6 +349,15 @@ def test_a_persons_answers_are_forgotten_and_no_others(keys, person, caplog):
     assert keys.claim(rival_of(mine[0])).verdict is Verdict.FOUND, "the keys stay used"
 
 
+def test_code_that_calls_the_command_keeps_its_connection(keys, person):
+    """It may have chosen a tenant there."""
+    connection = connections[keys.alias]
+    connection.ensure_connection()
+    before = connection.connection
+    command("forget", "--scope", person)
+    assert connection.connection is before
+
+
 def test_a_user_has_a_scope_for_each_credential_and_one_for_sessions(keys, person):
     mine = some(keys, f"{person}/shop.apikey:1f shop.charge:POST", 2)
     (by_session,) = some(keys, f"{person} shop.charge:POST", 1)
