@@ -42,14 +42,17 @@ def _extend_handlers(cls: Any, own: type) -> None:
     Otherwise, drf-spectacular would join them with the schema class of the view, and name ``own`` twice as a base.
     """
     from drf_spectacular.drainage import get_view_method_names, isolate_view_method
+    from drf_spectacular.plumbing import get_class
 
     if own in api_settings.DEFAULT_SCHEMA_CLASS.__mro__:
         return
     for name in get_view_method_names(cls):
-        described = getattr(getattr(cls, name), "kwargs", {}).get("schema")
-        if isinstance(described, type) and issubclass(described, own):
+        # @extend_schema leaves a class there, and @action(schema=...) an instance.
+        described = get_class(getattr(getattr(cls, name), "kwargs", {}).get("schema"))
+        if issubclass(described, own):
             handler = isolate_view_method(cls, name)  # type: ignore[no-untyped-call]
-            handler.kwargs["schema"] = type(described.__name__, (described, type(cls.schema)), {})
+            bases = (type(cls.schema),) if described is own else (described, type(cls.schema))
+            handler.kwargs["schema"] = type(described.__name__, bases, {})
 
 
 class _ContractSchema(_Base):

@@ -86,6 +86,13 @@ PROTECTED = {
         go=action(detail=False, methods=["post"])(idempotent(described(handle("go")))),
         list=handle("list"),
     ).as_view({"post": "go", "get": "list"}),
+    "of an action with the schema class of its view": lambda: view(
+        IdempotencyMixin,
+        ViewSet,
+        schema=ProjectSchema(),
+        go=action(detail=False, methods=["post"], schema=ProjectSchema())(handle("go")),
+        list=handle("list"),
+    ).as_view({"post": "go", "get": "list"}),
     "of a function": lambda: idempotent(described(api_view(["GET", "POST"])(api_function))),
     "of a function, described above": lambda: described(idempotent(api_view(["GET", "POST"])(api_function))),
 }
