@@ -9,13 +9,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
+from django.utils import functional
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
 
@@ -28,6 +29,7 @@ from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
 from ..http.requests import has_key
 from ..http.responses import replace_content
+from ..storage.errors import is_out_of_reach
 from .policies import find_policy
 from .responses import capture_page, make_placeholder, render_refusal
 
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 Handler = Callable[..., HttpResponseBase]
 
 logger = logging.getLogger("django_idempotency")
+
+_PROPERTIES = (property, cached_property, functional.cached_property)
 
 
 class Guard:
@@ -56,7 +60,7 @@ class Guard:
         )
         self._exchange = Exchange(request, transactions)
         # All unsafe methods, because the view may choose another one than that of the request, such as from a header.
-        self._methods = {*map(str.lower, UNSAFE_METHODS), (request.method or "").lower()}
+        self._methods = {*map(str.lower, UNSAFE_METHODS), self._method}
         self._patched = {"initial", "handle_exception"}
         """The names of the view's attributes that this guard has replaced."""
         self._before = vars(view).copy()
@@ -71,6 +75,10 @@ class Guard:
         """A recorded response or a refusal, which is sent instead of the response of the view."""
         self._exception: Exception | None = None
         """What the handler raised."""
+
+    @property
+    def _method(self) -> str:
+        return (self._request.method or "").lower()
 
     def call(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         """Call ``dispatch`` with guarded handlers, and return the response to send."""
@@ -108,6 +116,8 @@ class Guard:
             self._replace_handlers()
 
         def note_and_handle(exc: Exception) -> Any:
+            if is_out_of_reach(exc) and self._find_unclaimed():
+                raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
             self._has_failed = True
             return handle_exception(exc)
 
@@ -117,9 +127,10 @@ class Guard:
 
     def _replace_handlers(self) -> None:
         view = self._view
-        for method in self._methods:
-            handler = getattr(view, method, None) if method in view.http_method_names else None
-            # The view of a blog may keep a row in self.post.
+        for method in self._methods.intersection(view.http_method_names):
+            # The view of a blog may keep a row in self.post, or look one up there when it knows its caller.
+            is_look_up = isinstance(getattr(type(view), method, None), _PROPERTIES)
+            handler = None if is_look_up and method != self._method else getattr(view, method, None)
             if callable(handler) and not isinstance(handler, _GuardedHandler):
                 setattr(view, method, _GuardedHandler(self._handle, method, handler))
                 self._patched.add(method)
@@ -163,7 +174,7 @@ class Guard:
         """Return the endpoint if the request needs its key claimed, and reached no handler that would have done so."""
         if self._was_reached or not has_key(self._request, elsewhere=self._key_elsewhere):
             return None
-        method = (self._request.method or "").lower()
+        method = self._method
         try:
             policy = find_policy(self._view, method, getattr(self._view, method, None), self._view.request)
         except DatabaseFailure:

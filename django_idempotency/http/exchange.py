@@ -27,6 +27,7 @@ from ..core.errors import (
     MalformedKey,
     MissingKey,
     ResponseNotStored,
+    StoreUnavailable,
 )
 from ..core.fingerprint import Content, EmptyBody
 from ..core.keys import record_id
@@ -281,6 +282,8 @@ class Exchange:
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
+            if self.is_in_charge and isinstance(error, StoreUnavailable):
+                self._session.leave()  # With SESSION_SAVE_EVERY_REQUEST, Django would fail to read it, and send 500.
             self._report_unprotected()
 
     def _roll_back(self, error: BaseException) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import traceback
+from functools import cached_property
 
 import pytest
 from django.http import StreamingHttpResponse
@@ -83,6 +84,18 @@ class TestMethods:
         row = site.send(method="PATCH").renderer_context["view"].post
         row.refresh_from_db()
         assert row.memo == "new"
+
+    def test_a_look_up_named_post_finds_the_request_of_the_rest_framework(self, site):
+        class Rename(IdempotencyMixin, APIView):
+            @cached_property
+            def post(self):
+                return type(self.request).__name__
+
+            def patch(self, request):
+                return Response(self.post)
+
+        site.add(Rename.as_view())
+        assert site.send(method="PATCH").json() == "Request"
 
     def test_called_by_another_one_with_keywords(self, site):
         class Change(IdempotencyMixin, APIView):

@@ -14,6 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
 from rest_framework.exceptions import APIException, ValidationError
+from rest_framework.response import Response
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import StoreUnavailable
@@ -93,6 +94,19 @@ class TestOutOfReach:
             assert site.send(method="GET").status_code == 500, "which the project's own error is"
         assert handler.entered <= 1
         assert site.send().status_code == 201
+
+    @postgres_only
+    @pytest.mark.parametrize("catches_all", [True, False], ids=["by an exception handler", "by saving each session"])
+    def test_the_project_does_not_make_500_of_it(self, site, monkeypatch, settings, catches_all):
+        own = {"get_exception_handler": lambda view: lambda *_: Response(status=500)} if catches_all else {}
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+        settings.SESSION_SAVE_EVERY_REQUEST = not catches_all
+        site.add(viewset(Handling(answers()), {}, **own))
+        site.client("ann")
+        connection.close()
+        with monkeypatch.context() as patched:
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            assert_unavailable(site.send())
 
     @postgres_only
     def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site, monkeypatch):
