@@ -15,7 +15,7 @@ from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, Replay, claim_key
 from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
-from django_idempotency.core.errors import InProgress, LeaseLost, StoreUnavailable
+from django_idempotency.core.errors import InProgress, LeaseLost, StoreUnavailable, TransactionConflict
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.states import State
@@ -79,6 +79,18 @@ def test_an_owner_that_was_taken_over_loses_all_it_wrote(lab, request_on):
         execution.finish(HandlerResult(201, lambda: CREATED))
     assert lab.ask("SELECT count(*) FROM effect") == 0
     assert keys.store.find(ours.id).state is State.IN_FLIGHT
+
+
+def test_a_conflict_about_the_rows_of_the_project_is_no_take_over(lab, request_on):
+    lab.do("CREATE TABLE effect (n int)")
+    aliases = {key: strict_session(lab, "serializable", "server") for key in ("first", "second")}
+    first, second = (request_on(alias, key) for key, alias in aliases.items())
+    for alias in aliases.values():
+        lab.do("INSERT INTO effect SELECT count(*) FROM effect", alias=alias)
+    second.finish(HandlerResult(201, lambda: CREATED))
+    with pytest.raises(TransactionConflict):
+        first.finish(HandlerResult(201, lambda: CREATED))
+    assert lab.ask("SELECT array_agg(key) FROM idempotency_key") == ["second"], "the retry need not wait for a lease"
 
 
 @pytest.mark.parametrize(

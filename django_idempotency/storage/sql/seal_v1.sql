@@ -52,6 +52,9 @@ BEGIN
         WHEN check_violation THEN
             sealing := 'no_partition';
         WHEN serialization_failure THEN
+            IF current_setting('transaction_isolation') = 'serializable' THEN
+                RAISE;  -- The conflict may be about the rows of the project.
+            END IF;
             -- Somebody else is just moving or changing the row.
             sealing := 'lost';
     END;
