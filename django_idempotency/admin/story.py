@@ -156,7 +156,7 @@ def describe_told(key: Any) -> str:
     """Return what the customer got as an answer so far."""
     if key.response_status is not None:
         status = describe_status(key.response_status)
-        if key.held_at is not None:  # A sweeper, a retry or a person has found it out later.
+        if key.attempts > 1:  # A sweeper, a retry or a person has found it out later.
             return _("%s, if they have asked again since") % status
         return _("%s, and the same for each retry") % status
     return _("No result yet.")

@@ -165,6 +165,10 @@ class TestDetail:
         packed = sealed(response_body=b"\xff\x00")
         assert "2 bytes" in viewer.get(detail(packed)).content.decode()
 
+    def test_a_response_that_a_sweeper_has_recorded_may_not_have_reached_the_customer(self, viewer):
+        assert "if they have asked again since" in viewer.get(detail(sealed(attempts=2))).content.decode()
+        assert "the same for each retry" in viewer.get(detail(sealed(attempts=1))).content.decode()
+
     def test_a_response_may_lead_to_what_is_no_url(self, viewer):
         assert viewer.get(detail(sealed(response_headers=[["Location", "//["]]))).status_code == 200
 
