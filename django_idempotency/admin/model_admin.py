@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin, messages
 from django.contrib.admin.utils import unquote
+from django.core.checks import CheckMessage
 from django.core.exceptions import PermissionDenied
 from django.db import router, transaction
 from django.http import HttpRequest, HttpResponse
@@ -15,6 +16,7 @@ from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.translation import gettext
 
+from ..checks.settings import admin_of_routed_model
 from ..core.fingerprint import FingerprintRules
 from ..core.policy import IdempotencyPolicy
 from ..core.states import IdempotencyMode
@@ -50,6 +52,9 @@ class IdempotentModelAdmin(_ModelAdmin):
         # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoints.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
+
+    def check(self, **kwargs: Any) -> list[CheckMessage]:
+        return [*super().check(**kwargs), *admin_of_routed_model(self.model, self.idempotency_policy, type(self))]
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.

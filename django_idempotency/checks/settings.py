@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, router
+from django.db.models import Model
 from django.utils.module_loading import import_string
 
 from ..conf import current
@@ -42,7 +45,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
     # Imported only here: without PostgreSQL, its driver may not be installed.
     if vendor == "postgresql" and not import_string("django.db.backends.postgresql.psycopg_any.is_psycopg3"):
         yield found("E003", f"{alias!r} is reached through psycopg2.", 'Install psycopg 3, such as "psycopg[binary]".')
-    if vendor == "mysql" and entry["TIME_ZONE"] not in (None, "UTC"):
+    if vendor in ("mysql", "sqlite") and entry["TIME_ZONE"] not in (None, "UTC"):
         yield found(
             "E009",
             f"Times on {alias!r} are kept in {entry['TIME_ZONE']}, and leases and retention are measured in UTC.",
@@ -95,6 +98,20 @@ def key_routers() -> Iterator[CheckMessage]:
                 yield found(
                     "E013", f"A KeyRouter has a wrong label: {error}", 'Name apps, "shop", or models, "shop.Order".'
                 )
+
+
+def admin_of_routed_model(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
+    """Check that an ``IdempotentModelAdmin`` changes the row that it has shown."""
+    with suppress(ImproperlyConfigured, LookupError):  # Other checks report these.
+        follows_key = any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
+        if follows_key and alias_of(current().resolve(policy)) != (shown := written_to(model)):
+            yield found(
+                "E017",
+                f"The admin shows the rows of {model.__name__} on {shown!r}. A KeyRouter would send its changes to the "
+                "database of their key, where another row may have the same id.",
+                f"Set idempotency_policy = IdempotencyPolicy(using={shown!r}), or use Django's ModelAdmin.",
+                admin,
+            )
 
 
 def atomic_requests() -> Iterator[CheckMessage]:

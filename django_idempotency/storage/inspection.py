@@ -80,7 +80,10 @@ WHERE NOT has_function_privilege(to_regproc(name), 'EXECUTE')
 UNION ALL
 SELECT 'a policy of row-level security on ' || name
 FROM unnest(ARRAY['idempotency_key', 'idempotency_key_in_flight', 'idempotency_key_sealed']) AS name
-WHERE row_security_active(name) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = name::regclass)
+WHERE row_security_active(name) AND NOT EXISTS (
+    SELECT FROM pg_policy, unnest(polroles) AS role  -- 0 is PUBLIC
+    WHERE polrelid = name::regclass AND polpermissive AND CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END
+)
 """
 
 _MAY_CREATE = """

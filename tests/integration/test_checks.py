@@ -14,6 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 from django.contrib import admin
+from django.contrib.admin import AdminSite
+from django.contrib.auth.models import Group
 from django.core.checks import Error, Warning as CheckWarning
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
@@ -43,6 +45,7 @@ from rest_framework.viewsets import GenericViewSet
 
 import django_idempotency
 from django_idempotency import Decision, FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
+from django_idempotency.admin import IdempotentModelAdmin
 from django_idempotency.checks import check_databases, check_deployment, check_settings, check_views
 from django_idempotency.checks.databases import _cover
 from django_idempotency.checks.health import HEALTH
@@ -269,6 +272,15 @@ class TestSettings:
         assert ids([message]) == {"E013"}
         assert "'payment'" in message.msg
 
+    def test_an_admin_that_would_change_a_row_on_another_server_than_it_shows(self, settings):
+        settings.IDEMPOTENCY = {"USING": lambda scope: "eu"}
+        model_admin = IdempotentModelAdmin(Group, AdminSite())
+        assert model_admin.check() == []
+        settings.DATABASE_ROUTERS = [KeyRouter("auth")]
+        assert ids(model_admin.check()) == {"E017"}
+        model_admin.idempotency_policy = IdempotencyPolicy(using="default")
+        assert model_admin.check() == []
+
     def test_one_server_that_is_down_would_fail_all_requests(self, add_database):
         add_database("same", ATOMIC_REQUESTS=True)
         add_database(ATOMIC_REQUESTS=True, HOST="elsewhere")
@@ -356,8 +368,10 @@ class TestMariaDBBySettings:
 
         return keep_keys
 
-    def test_times_are_in_utc(self, keep_keys):
-        keep_keys(TIME_ZONE="Europe/Berlin", OPTIONS={})
+    @pytest.mark.parametrize("vendor", ["mysql", "sqlite"])
+    def test_times_are_in_utc(self, keep_keys, monkeypatch, vendor):
+        keep_keys(TIME_ZONE="Europe/Berlin", OPTIONS={"transaction_mode": "IMMEDIATE"})
+        monkeypatch.setattr(connections["other"], "vendor", vendor)
         assert ids(check_settings()) == {"E009"}
 
     @pytest.mark.parametrize("level", ["REPEATABLE READ", None])
@@ -1215,6 +1229,7 @@ class TestDatabases:
     def test_row_level_security_that_hides_all_keys(self, cursor, role):
         cursor.execute("ALTER TABLE idempotency_key ENABLE ROW LEVEL SECURITY")
         cursor.execute("ALTER TABLE idempotency_key_sealed ENABLE ROW LEVEL SECURITY")
+        cursor.execute("CREATE POLICY others ON idempotency_key TO pg_monitor USING (true)")
         cursor.execute("CREATE POLICY everybody ON idempotency_key_sealed USING (true)")
         role(*OF_KEYS, *OF_COUNTS)
         assert "needs a policy of row-level security on idempotency_key." in text(of_database())
