@@ -36,6 +36,17 @@ def test_so_is_one_that_was_never_migrated(superuser, lab, settings):
     assert superuser.get(LIST, {"db": lab.aliases[-1]}).status_code == 503
 
 
+@pytest.mark.full
+def test_the_dashboard_does_not_wait_for_a_locked_table(superuser, lab, settings):
+    """Those who reload it would take all connections."""
+    alias, administrator = lab.session(), lab.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
+    lab.do("BEGIN", "LOCK TABLE idempotency_key", alias=administrator)
+    response = superuser.get(f"{LIST}dashboard/", {"db": alias})
+    lab.do("ROLLBACK", alias=administrator)
+    assert (response.status_code, response.context["error"]) == (503, "LockNotAvailable")
+
+
 class EverythingOnDefault:
     def db_for_read(self, model, **hints):
         return "default"

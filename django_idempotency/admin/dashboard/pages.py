@@ -21,6 +21,7 @@ from ...monitoring import history
 from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
+from ...storage.transactions import time_limit
 from ..base import CLAIM_STATES, KeyPages, database_of, databases_of
 from . import data, figures
 from .figures import format_number
@@ -36,7 +37,9 @@ CLAIMS_AT_ONCE = 10
 class DashboardPages(KeyPages):
     def dashboard(self, request: HttpRequest) -> HttpResponse:
         alias = self._open(request)
-        claims, address = count_claims(alias), partial(self.address, alias)
+        with time_limit(alias):
+            claims = count_claims(alias)
+        address = partial(self.address, alias)
         context = {
             "title": _("Dashboard of idempotency keys"),
             "alias": alias,
