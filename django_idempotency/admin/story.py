@@ -56,6 +56,12 @@ _SHOWN = Verdict(
     _WAIT,
     gettext_lazy("The page may have said that it was declined. Look at the payments."),
 )
+_UNSAID = Verdict(
+    "open",
+    gettext_lazy("Answered without a result"),
+    _WAIT,
+    gettext_lazy("The record does not say whether it went through. Look at the payments."),
+)
 _DECLINED = Verdict(
     "good",
     gettext_lazy("Declined"),
@@ -97,14 +103,18 @@ def judge(key: Any) -> Verdict:
         return _REDIRECTED
     if key.response_status == 200 and _is_page(key):
         return _SHOWN
+    is_forgotten = key.response_body is None and not key.response_headers  # It may have been a page.
+    if key.response_status == 202 or (key.response_status == 200 and is_forgotten):
+        return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 
 
 def _is_page(key: Any) -> bool:
-    if key.response_body == b"":
-        return False  # Django calls it HTML, but it is the usual answer to a webhook.
-    headers = key.response_headers or ()
-    return any(name.lower() == "content-type" and value.startswith("text/html") for name, value in headers)
+    headers = {name.lower(): value for name, value in key.response_headers or ()}
+    if any(name.startswith("hx-") for name in headers):
+        return True  # They tell htmx what to show, such as another page.
+    # Django calls an empty body HTML, but it is the usual answer to a webhook.
+    return key.response_body != b"" and "html" in headers.get("content-type", "")
 
 
 def tell_story(key: Any) -> list[tuple[str, str]]:

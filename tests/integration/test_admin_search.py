@@ -192,6 +192,17 @@ class TestStory:
                 "Done once",
                 "It went through.",
             ),
+            (
+                lambda user: answered(user, status=200, response_headers=[["HX-Redirect", "/"]], response_body=b""),
+                "Answered with a page",
+                "We are still checking",
+            ),
+            (lambda user: answered(user, status=202), "Answered without a result", "We are still checking"),
+            (
+                lambda user: answered(user, status=200, response_headers=[], response_body=None),
+                "Answered without a result",
+                "We are still checking",
+            ),
             (lambda user: answered(user, status=500), "Ended with an error", "Please don't pay again before"),
             (
                 lambda user: answered(user, expires_at=timezone.now()),
