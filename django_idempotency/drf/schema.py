@@ -10,7 +10,7 @@ from rest_framework.settings import api_settings
 
 from ..core.policy import ResolvedPolicy
 from ..http.openapi import PROBLEM, add_contract
-from .policies import find_policy
+from .policies import actions_of, find_policy
 
 if TYPE_CHECKING:
     from drf_spectacular.openapi import AutoSchema as _Base
@@ -25,33 +25,35 @@ def show_contract(cls: type[APIView]) -> None:
     It is done in the class, because ``@extend_schema`` and extensions of the project replace what is set elsewhere.
     """
     own = type(cls.schema)  # reading it imports the class that DEFAULT_SCHEMA_CLASS names
-    if "drf_spectacular.openapi" not in sys.modules or issubclass(own, _ContractSchema):
+    if "drf_spectacular.openapi" not in sys.modules:
         return
     from drf_spectacular.openapi import AutoSchema
 
-    if issubclass(own, AutoSchema):
+    if not issubclass(own, AutoSchema):
+        return
+    if not issubclass(own, _ContractSchema):
         schema: Any = copy(cls.schema)  # with what the project has passed to it
         schema.__class__ = type(own.__name__, (_ContractSchema, own), {})
         cls.schema = schema
-        _extend_handlers(cls, own)
+    _extend_handlers(cls)
 
 
-def _extend_handlers(cls: Any, own: type) -> None:
-    """Extend the schema classes of handlers that inherit from ``own``: ``@extend_schema`` is on the view and on them.
+def _extend_handlers(cls: Any) -> None:
+    """Let the schema classes of handlers inherit from that of the view, if they have a base in common with it.
 
-    Otherwise, drf-spectacular would join them with the schema class of the view, and name ``own`` twice as a base.
+    Otherwise, drf-spectacular would join them, and name that base twice.
     """
     from drf_spectacular.drainage import get_view_method_names, isolate_view_method
     from drf_spectacular.plumbing import get_class
 
-    if own in api_settings.DEFAULT_SCHEMA_CLASS.__mro__:
-        return
+    of_view = type(cls.schema)
+    own_bases = {*of_view.__mro__} - {*api_settings.DEFAULT_SCHEMA_CLASS.__mro__}
     for name in get_view_method_names(cls):
         # @extend_schema leaves a class there, and @action(schema=...) an instance.
         described = get_class(getattr(getattr(cls, name), "kwargs", {}).get("schema"))
-        if issubclass(described, own):
+        if own_bases.intersection(described.__mro__) and not issubclass(described, of_view):
+            bases = (of_view,) if issubclass(of_view, described) else (described, of_view)
             handler = isolate_view_method(cls, name)  # type: ignore[no-untyped-call]
-            bases = (type(cls.schema),) if described is own else (described, type(cls.schema))
             handler.kwargs["schema"] = type(described.__name__, bases, {})
 
 
@@ -72,7 +74,7 @@ class _ContractSchema(_Base):
         from drf_spectacular.drainage import warn
 
         view: Any = self.view
-        handler = getattr(view, getattr(view, "action", None) or method.lower())
+        handler = getattr(view, actions_of(view).get(method.lower(), method.lower()))
         try:
             return find_policy(view, method.lower(), handler, view.request)
         except Exception as error:  # noqa: BLE001 - code of the project, which expects a request

@@ -13,7 +13,7 @@ from django.urls import path
 from drf_spectacular.drainage import GENERATOR_STATS
 from drf_spectacular.generators import SchemaGenerator
 from drf_spectacular.openapi import AutoSchema
-from drf_spectacular.utils import extend_schema
+from drf_spectacular.utils import extend_schema, extend_schema_view
 from drf_spectacular.validation import validate_schema
 from ninja import Header, NinjaAPI, Router
 from rest_framework.decorators import action, api_view
@@ -65,6 +65,13 @@ def api_function(request):
     """The project's own words."""
 
 
+def subclass_of_a_routed_view():
+    base = described(view(post=described(handle())))
+    subclass = extend_schema_view(post=described)(type("NewOrders", (base,), {}))
+    base.as_view()
+    return subclass
+
+
 PROTECTED = {
     "as it is": lambda: view().as_view(),
     "with a schema class of its own": lambda: view(schema=ProjectSchema()).as_view(),
@@ -76,6 +83,7 @@ PROTECTED = {
     ).as_view(),
     "described as a class": lambda: described(view()).as_view(),
     "described as a class, and its handler too": lambda: described(view(post=described(handle()))).as_view(),
+    "described after its base class": lambda: subclass_of_a_routed_view().as_view(),
     "of a viewset": lambda: view(IdempotencyMixin, ViewSet, create=handle("create"), list=handle("list")).as_view(
         {"post": "create", "get": "list"}
     ),
@@ -178,6 +186,10 @@ def test_what_the_project_describes_stays(generate):
 def test_the_key_is_described_by_the_policy(generate, policy, says):
     (key,) = keys_of(generate(lambda: view(idempotency_policy=IdempotencyPolicy(**policy)).as_view())["post"])
     assert says in key["description"]
+
+
+def test_a_view_that_is_no_viewset_may_have_an_attribute_named_action(generate):
+    assert keys_of(generate(lambda: view(action="approve").as_view())["post"])
 
 
 def test_an_optional_key(generate):
