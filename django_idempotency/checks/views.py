@@ -25,7 +25,15 @@ from .terms import alias_of, drf_inspection, resolved
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 
 
-def not_in_force(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+    for view in views:
+        if view.has_unreached_protection:
+            yield found(
+                "E020",
+                "It has idempotent_view in a base class after View, which has no effect.",
+                "Put that class first among the base classes.",
+                view.name,
+            )
     drf = drf_inspection()
     if drf is not None:
         faults = {fault for view in views for fault in drf.find_faults(view)}

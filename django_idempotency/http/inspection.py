@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from inspect import getclosurevars
+from itertools import takewhile
 from types import FunctionType
 from typing import Any
 
 from django.db import transaction
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.decorators import method_decorator
+from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
@@ -44,13 +46,22 @@ class ViewInUse:
         return hasattr(self.cls, "idempotency_policy") or bool(find_protections(self))
 
     @property
+    def has_unreached_protection(self) -> bool:
+        """``True`` if its only protection is in a base class that comes after ``View``, ``False`` otherwise."""
+        return not self.is_protected and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
+
+    @property
     def is_in_atomic(self) -> bool:
         """``True`` if ``atomic()`` is around the view outside its protection, ``False`` otherwise."""
         is_around_class = own_attribute(own_attribute(self.callback, "idempotency_origin"), "view_class")
         if getattr(self.cls, "revision_atomic", False) and not is_around_class:  # RevisionMixin of django-reversion
             return True
-        inside = {id(layer) for layer in layers_of(own_attribute(self.callback, "idempotency_origin"))}
-        outside = [layer for layer in layers_of(self.callback) if id(layer) not in inside]
+        # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
+        of_dispatch = [*layers_of(_find_protected_dispatch(_reached_classes(self.cls)))]
+        protected = [layer for layer in of_dispatch if own_attribute(layer, "idempotency_policy")][-1:]
+        origins = (own_attribute(self.callback, "idempotency_origin"), *protected)
+        inside = {id(layer) for origin in origins for layer in layers_of(origin)}
+        outside = [layer for layer in (*layers_of(self.callback), *of_dispatch) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self.cls) for layer in layers_of(dispatch)]
         return any(layer is transaction.atomic or isinstance(layer, transaction.Atomic) for layer in outside)
 
@@ -90,7 +101,8 @@ def views_in_use(urlconf: Any = None) -> list[ViewInUse]:
 
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by ``idempotent_view``: that of the whole view, or of each handler that it decorates."""
-    policy = own_attribute(view.view, "idempotency_policy") or _dispatch_attribute(view.cls, "idempotency_policy")
+    dispatch = _find_protected_dispatch(_reached_classes(view.cls))
+    policy = own_attribute(view.view, "idempotency_policy") or own_attribute(dispatch, "idempotency_policy")
     origin = view.cls or own_attribute(view.view, "idempotency_origin")
     name = dotted_path(origin)
     found = [(name, policy, UNSAFE_METHODS)]
@@ -183,7 +195,7 @@ def _find_view(callback: Any) -> Any:
 def _outer_dispatches(cls: Any) -> list[Any]:
     """Return each ``dispatch`` of a class that runs outside the protected one."""
     found: list[Any] = []
-    for base in getattr(cls, "__mro__", ()):
+    for base in _reached_classes(cls):
         dispatch = vars(base).get("dispatch")
         if base.__module__.startswith("django_idempotency.") or own_attribute(dispatch, "idempotency_policy"):
             return found
@@ -191,10 +203,12 @@ def _outer_dispatches(cls: Any) -> list[Any]:
     return []  # The class itself is not protected.
 
 
-def _dispatch_attribute(cls: Any, name: str) -> Any:
-    """Return an attribute that a decorator set on ``dispatch``, even if a subclass overrides ``dispatch``."""
-    for base in getattr(cls, "__mro__", ()):
-        value = own_attribute(vars(base).get("dispatch"), name)
-        if value is not None:
-            return value
-    return None
+def _reached_classes(cls: Any) -> Iterable[type]:
+    """Return the classes whose ``dispatch`` can run. That of ``View`` calls no further one."""
+    return takewhile(lambda base: base is not View, getattr(cls, "__mro__", ()))
+
+
+def _find_protected_dispatch(classes: Iterable[type]) -> Any:
+    """Return the first ``dispatch`` under ``idempotent_view``, or None. A subclass may override it."""
+    dispatches = (vars(base).get("dispatch") for base in classes)
+    return next((each for each in dispatches if own_attribute(each, "idempotency_policy")), None)

@@ -605,6 +605,16 @@ class TestPolicies:
         assert of_views(Accounts.as_view(idempotency_policy=by_scope)) == []
 
 
+def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
+    class Once:
+        @method_decorator(idempotent_view(scope=by_header, endpoint="once"))
+        def dispatch(self, request):
+            return super().dispatch(request)
+
+    assert ids(of_views(type("Late", (View, Once), {}).as_view())) == {"E020"}
+    assert of_views(type("Early", (Once, View), {}).as_view()) == []
+
+
 class TestAtomicBlocks:
     """The project's own transaction around a view that has to open one."""
 
@@ -644,7 +654,13 @@ class TestAtomicBlocks:
             def post(self, request):
                 return Response()
 
-        assert of_views(function, Inside.as_view(), transaction.atomic(_Unprotected.as_view())) == []
+        @idempotent_view(scope=by_header, endpoint="plain")
+        @method_decorator(transaction.atomic, name="dispatch")
+        class Plain(View):
+            pass
+
+        views = (function, Inside.as_view(), Plain.as_view(), transaction.atomic(_Unprotected.as_view()))
+        assert of_views(*views) == []
 
     @each("middleware", ["RevisionMiddleware", "in_a_transaction"])
     def test_around_all_views(self, of_views, settings, middleware):
