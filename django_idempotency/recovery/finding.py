@@ -37,7 +37,7 @@ def find_at_once(alias: str, key: str, *, scope: str | None = None) -> list[Any]
     """
     keys = _with_details(IdempotencyKey.objects.using(alias))
     if scope is not None:
-        return list(keys.filter(pk=record_id(scope, key)))
+        return list(keys.filter(pk__in={record_id(scope, key), as_id(key)}, scope=scope))
     by_id = keys.filter(pk=as_id(key)) if as_id(key) else keys.none()
     return list(by_id) or list(keys.filter(state=State.IN_FLIGHT.value, key=key).order_by("claimed_at", "pk"))
 

@@ -156,6 +156,7 @@ def test_with_a_scope_or_by_its_id_it_is_one_look_up(keys, monkeypatch):
     assert [record["id"] for record in document["databases"][0]["records"]] == [str(wanted.id)]
     assert command("show", key, "--scope", "c shop:POST")[1].returncode == NEEDS_ATTENTION
     assert str(wanted.id) in command("show", str(wanted.id))[0]
+    assert command("show", str(wanted.id), "--scope", wanted.scope)[1] is None
 
 
 def test_there_is_none(keys):
