@@ -30,8 +30,8 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
         if view.has_unreached_protection:
             yield found(
                 "E020",
-                "It has idempotent_view in a base class after View, which has no effect.",
-                "Put that class first among the base classes.",
+                "It has idempotent_view on a dispatch() that is never called, which has no effect.",
+                "Put the protected class before View among the base classes, and call super() in each dispatch().",
                 view.name,
             )
     drf = drf_inspection()

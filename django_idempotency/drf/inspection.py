@@ -11,7 +11,7 @@ from rest_framework.views import APIView
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http import inspection as plain
-from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator
+from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator, reached_classes
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_inherited, mentions
 from .mixin import IdempotencyMixin
@@ -29,6 +29,7 @@ class Fault:
 
 _NEEDS_MIXIN = "Let {view} inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."
+_CALL_SUPER = "Call super().dispatch() in each dispatch() of the view and of its base classes."
 _ABOVE_API_VIEW = "Put @idempotent above @api_view."
 _FOR_PLAIN_VIEWS = "Use idempotent_view from django_idempotency.http: this is not a REST framework view."
 _FOR_API_VIEWS = (
@@ -47,6 +48,8 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
     if plain.find_protections(view):
         yield Fault(view.name, "is decorated with idempotent_view", _FOR_API_VIEWS)
     protected = issubclass(cls, IdempotencyMixin)
+    if protected and IdempotencyMixin not in reached_classes(cls):
+        yield Fault(view.name, "has IdempotencyMixin behind a dispatch() without super()", _CALL_SUPER)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
             hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN.format(view=cls.__name__)
@@ -60,7 +63,7 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by the mixin: one for all handlers that share a policy."""
     cls = view.cls
-    if not (_is_api_view(cls) and issubclass(cls, IdempotencyMixin)):
+    if not (_is_api_view(cls) and IdempotencyMixin in reached_classes(cls)):
         return []
     base, hooks = _read_attribute(view, "idempotency_policy"), find_inherited(cls.__mro__, "get_idempotency_policy")
     # An override may choose among other policies, and never read this one.

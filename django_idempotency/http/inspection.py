@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from inspect import getclosurevars
-from itertools import takewhile
 from types import FunctionType
 from typing import Any
 
 from django.db import transaction
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.decorators import method_decorator
-from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
+from .validation import mentions
 
 
 @dataclass(frozen=True)
@@ -47,7 +46,7 @@ class ViewInUse:
 
     @property
     def has_unreached_protection(self) -> bool:
-        """``True`` if its only protection is in a base class that comes after ``View``, ``False`` otherwise."""
+        """``True`` if its only protection is in a ``dispatch`` that is never called, ``False`` otherwise."""
         return not self.is_protected and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
 
     @property
@@ -57,7 +56,7 @@ class ViewInUse:
         if getattr(self.cls, "revision_atomic", False) and not is_around_class:  # RevisionMixin of django-reversion
             return True
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
-        of_dispatch = [*layers_of(_find_protected_dispatch(_reached_classes(self.cls)))]
+        of_dispatch = [*layers_of(_find_protected_dispatch(reached_classes(self.cls)))]
         protected = [layer for layer in of_dispatch if own_attribute(layer, "idempotency_policy")][-1:]
         origins = (own_attribute(self.callback, "idempotency_origin"), *protected)
         inside = {id(layer) for origin in origins for layer in layers_of(origin)}
@@ -101,7 +100,7 @@ def views_in_use(urlconf: Any = None) -> list[ViewInUse]:
 
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by ``idempotent_view``: that of the whole view, or of each handler that it decorates."""
-    dispatch = _find_protected_dispatch(_reached_classes(view.cls))
+    dispatch = _find_protected_dispatch(reached_classes(view.cls))
     policy = own_attribute(view.view, "idempotency_policy") or own_attribute(dispatch, "idempotency_policy")
     origin = view.cls or own_attribute(view.view, "idempotency_origin")
     name = dotted_path(origin)
@@ -195,7 +194,7 @@ def _find_view(callback: Any) -> Any:
 def _outer_dispatches(cls: Any) -> list[Any]:
     """Return each ``dispatch`` of a class that runs outside the protected one."""
     found: list[Any] = []
-    for base in _reached_classes(cls):
+    for base in reached_classes(cls):
         dispatch = vars(base).get("dispatch")
         if base.__module__.startswith("django_idempotency.") or own_attribute(dispatch, "idempotency_policy"):
             return found
@@ -203,9 +202,17 @@ def _outer_dispatches(cls: Any) -> list[Any]:
     return []  # The class itself is not protected.
 
 
-def _reached_classes(cls: Any) -> Iterable[type]:
-    """Return the classes whose ``dispatch`` can run. That of ``View`` calls no further one."""
-    return takewhile(lambda base: base is not View, getattr(cls, "__mro__", ()))
+def reached_classes(cls: Any) -> Iterator[type]:
+    """Yield the classes of a view, up to the first one whose ``dispatch`` certainly calls no further one."""
+    for base in getattr(cls, "__mro__", ()):
+        yield base
+        dispatch = vars(base).get("dispatch")
+        if isinstance(dispatch, FunctionType) and not mentions(dispatch, "super"):
+            # It may name the next class itself, or leave the call to another method.
+            methods = (each for each in vars(base).values() if isinstance(each, FunctionType))
+            skips_bases = mentions(dispatch, "View") or mentions(dispatch, "APIView")
+            if skips_bases or not any(mentions(method, "dispatch") for method in methods):
+                return
 
 
 def _find_protected_dispatch(classes: Iterable[type]) -> Any:

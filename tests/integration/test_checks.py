@@ -615,6 +615,17 @@ def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
     assert of_views(type("Early", (Once, View), {}).as_view()) == []
 
 
+def test_a_dispatch_that_never_calls_the_protected_one(of_views):
+    def with_dispatch(dispatch, base=_Protected):
+        return type("Own", (base,), {"dispatch": dispatch}).as_view()
+
+    plain = idempotent_view(scope=by_header, endpoint="plain")(type("Plain", (View,), {}))
+    for skipping in (lambda view, request: view.post(request), lambda view, *args: APIView.dispatch(view, args[0])):
+        assert ids(of_views(with_dispatch(skipping))) == {"E020"}
+        assert ids(of_views(with_dispatch(skipping, plain))) == {"E020"}
+    assert of_views(with_dispatch(lambda view, *args: _Protected.dispatch(view, args[0]))) == []
+
+
 class TestAtomicBlocks:
     """The project's own transaction around a view that has to open one."""
 
