@@ -12,13 +12,15 @@ from dataclasses import replace
 from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils import functional
+from rest_framework import exceptions
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
+from rest_framework.viewsets import ViewSetMixin
 
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
@@ -100,8 +102,8 @@ class Guard:
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         try:
             return dispatch(self._request, *args, **kwargs)
-        except Exception:
-            if self._replacement is None:
+        except Exception as error:
+            if self._replacement is None or isinstance(error, PermissionDenied | exceptions.PermissionDenied):
                 raise
             # An override of finalize_response may need data that only the handler returns.
             logger.exception("finalize_response failed for a recorded response or a refusal, which is sent without it.")
@@ -231,7 +233,7 @@ class _ViewSource(KeySource):
         super().__init__(request, policy, _name_endpoint(view, request.method or "", policy.endpoint))
         name = getattr(handler, "__name__", "")
         self._view = view
-        is_usual = name in (method, getattr(view, "action", None)) and method == (request.method or "").lower()
+        is_usual = name in (method, _action_of(view)) and method == (request.method or "").lower()
         self._handler = "" if is_usual else f"{method} {name}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
@@ -247,8 +249,13 @@ class _ViewSource(KeySource):
 
 
 def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:
-    action = getattr(view, "action", None)  # Only viewsets reserve this name.
-    return endpoint_name(_name_of(type(view)), action if isinstance(action, str) else None, method, named)
+    return endpoint_name(_name_of(type(view)), _action_of(view), method, named)
+
+
+def _action_of(view: IdempotencyMixin) -> str | None:
+    # Only viewsets reserve this name. Another view may keep something there that differs for a retry.
+    action = getattr(view, "action", None) if isinstance(view, ViewSetMixin) else None
+    return action if isinstance(action, str) else None
 
 
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)

@@ -88,7 +88,8 @@ class IdempotencyMixin(_Base):
         """Return what a retry with the same key must repeat."""
         # A retry may ask for another format or version of the response. If the view does not choose them by the URL, an
         # argument named "format" or "version" means something else, and is compared.
-        scheme = request.versioning_scheme if getattr(request.versioning_scheme, "allowed_versions", None) else None
+        scheme = getattr(request, "versioning_scheme", None)  # An initial() without super() has not set it.
+        scheme = scheme if getattr(scheme, "allowed_versions", None) else None
         by_format = (
             type(self).perform_content_negotiation is APIView.perform_content_negotiation
             and type(self.get_content_negotiator()).select_renderer is DefaultContentNegotiation.select_renderer

@@ -8,6 +8,7 @@ import traceback
 from functools import cached_property
 
 import pytest
+from django.core.exceptions import PermissionDenied
 from django.http import StreamingHttpResponse
 from django.urls import path
 from rest_framework.exceptions import ValidationError
@@ -96,6 +97,25 @@ class TestMethods:
 
         site.add(Rename.as_view())
         assert site.send(method="PATCH").json() == "Request"
+
+    def test_an_attribute_named_action_may_differ_for_the_retry(self, site):
+        def initial(view, request):
+            view.action = "unlike" if rows() else "like"
+
+        site.add(api_class(Handling(answers()), {}, initial=initial))
+        first = site.send()
+        assert first.status_code == 201
+        assert_replays(site.send(), first)
+
+    def test_finalize_response_may_deny_a_replay(self, site):
+        def finalize_response(view, request, response):
+            if "Blocked" in request.headers:
+                raise PermissionDenied
+            return APIView.finalize_response(view, request, response)
+
+        site.add(api_class(Handling(answers()), {}, finalize_response=finalize_response))
+        assert site.send().status_code == 201
+        assert site.send(headers={"Blocked": "1"}).status_code == 403
 
     def test_called_by_another_one_with_keywords(self, site):
         class Change(IdempotencyMixin, APIView):
