@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -36,6 +37,7 @@ from ..core.fingerprint import (
     digest_stream,
     looks_like_json,
 )
+from ..storage.errors import without_arguments
 
 _LARGEST_FORM = 1024 * 1024
 """The size of the largest form that is parsed here. Of a larger one, the bytes are compared: the view parses it too,
@@ -88,8 +90,10 @@ class _UnreadBody:
         in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
         file = _KeptBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
         self._request._stream = self._source  # noqa: SLF001
-        while chunk := self._request.read(_CHUNK):
-            file.write(chunk)
+        try:
+            shutil.copyfileobj(self._request, file, _CHUNK)
+        except OSError as error:  # such as of a full disk
+            raise without_arguments(error) from error.__cause__
         # If the connection broke, some servers end the body without an error.
         if file.tell() < getattr(self._source, "limit", 0):
             raise UnreadablePostError("The connection ended before the body was complete.")
@@ -132,9 +136,10 @@ def _is_file(stream: Any) -> bool:
 
 
 @contextmanager
-def lend_body(request: HttpRequest) -> Iterator[None]:
+def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
     """Let the code inside read the body. The view can read it as if nobody had.
 
+    :param seen: the request that this code gets. That of the REST framework may have a stream of its own.
     :raises MalformedBody: a part of the body is missing.
     """
     keep_readable(request)
@@ -145,6 +150,8 @@ def lend_body(request: HttpRequest) -> Iterator[None]:
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
     _rewind(request, is_parsed=is_parsed)
+    if seen is not request and isinstance(own := getattr(seen, "_stream", None), io.BytesIO):
+        own.seek(0)
 
 
 @contextmanager

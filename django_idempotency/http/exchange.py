@@ -188,7 +188,7 @@ class Exchange:
 
     def _read_keyed(self, source: KeySource, key: str) -> KeyedRequest:
         with outage_reported():
-            with lend_body(self._request):
+            with lend_body(self._request, source.request):
                 principal = source.read_principal()
             if names_nobody(principal) and by_user(source.request) is None:
                 raise AnonymousScope

@@ -54,7 +54,7 @@ def read_key(request: HttpRequest, find: FindKey | None = None, seen: Any = None
         if find is None:
             key: str | None = _finder_of_header(current().HEADER).find(request)
             return key
-        with lend_request(request, seen) if current().OBSERVE_ONLY else lend_body(request):
+        with lend_request(request, seen) if current().OBSERVE_ONLY else lend_body(request, seen):
             found = find(request if seen is None else seen)
         return None if found is None else check_key(found)
     except MalformedKey as error:

@@ -14,11 +14,15 @@ def error_class(error: BaseException) -> str:
 def without_arguments(error: BaseException) -> BaseException:
     """Return ``error`` without its traceback, to be raised again.
 
-    Error reports show the variables of each frame, and one of these is the response that was to be sealed.
+    Error reports show the variables of each frame, also for the errors that led to it. One of these is a body.
     """
-    if error.__cause__ is not None:
-        error.__cause__.__traceback__ = None
-    return error.with_traceback(None)
+    seen: set[int] = set()
+    each: BaseException | None = error
+    while each is not None and id(each) not in seen:
+        seen.add(id(each))
+        each.__traceback__ = None
+        each = each.__cause__ or each.__context__
+    return error
 
 
 _STATES = {

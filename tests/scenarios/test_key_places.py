@@ -6,8 +6,10 @@ import json
 from uuid import uuid4
 
 import pytest
+from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission
+from rest_framework.response import Response
 
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy
 from django_idempotency.core.operations import registry
@@ -43,6 +45,19 @@ def test_the_key_is_a_field_of_the_body(site, way, mode):
     assert problem(site.send(None, EVENT | {"amount": 6})) == "key-reused"
     assert site.send(None, EVENT | {"id": "evt_2"}).status_code == 201
     assert (handler.entered, rows(), records("sealed")) == (2, 2, 2)
+
+
+def test_a_view_reads_the_stream_after_a_permission_and_the_key_have_read_the_body(site):
+    class Signed(BasePermission):
+        def has_permission(self, request, view):
+            return bool(request.body)
+
+    def create(view, request):
+        return Response(len(request.stream.read()), 201)
+
+    site.add(viewset(credit(), {"key": from_body("id")}, permission_classes=[Signed], create=create))
+    body = encode_multipart(BOUNDARY, EVENT)
+    assert site.send(None, body, content_type=MULTIPART_CONTENT).json() == len(body)
 
 
 def test_the_same_event_of_another_caller_is_another_one(site):

@@ -17,6 +17,7 @@ from django_idempotency import BodyCodec
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.states import RecordedResponse
 from django_idempotency.functions import once
+from django_idempotency.http.bodies import read_body
 from django_idempotency.operations import operation
 from django_idempotency.storage.portable import PortableStore
 from django_idempotency.storage.postgres import PostgresStore
@@ -109,6 +110,23 @@ def test_nor_does_the_report_of_an_operation_whose_codec_fails():
     assert SECRET.format(7) not in shown
 
 
+def test_nor_do_the_errors_that_have_led_to_that_of_a_codec(site):
+    def ask_vault(body):
+        raise OSError
+
+    def pack(body):
+        try:
+            return ask_vault(body)
+        except OSError:
+            raise LookupError("no key")  # noqa: B904 - as libraries do
+
+    codec = BodyCodec(pack=pack, unpack=bytes)
+    site.add(function(Handling(lambda call: Reply(201, SECRET.format(7))), {"body_codec": codec}))
+    shown = ExceptionReporter(None, *site.send().exc_info).get_traceback_html()
+    assert "no key" in shown
+    assert SECRET.format(7) not in shown
+
+
 def test_under_a_codec_the_commit_is_sent_without_the_body(site):
     """The server logs a statement that fails, whole: a COMMIT by itself has nothing to tell."""
     site.add(function(Handling(answers()), {"body_codec": PLAIN}))
@@ -135,5 +153,13 @@ def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
             pytest.raises(error) as raised,
         ):
             getattr(store("default"), method)(uuid4(), uuid4(), response, **terms)
+    shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert SECRET.format(7) not in shown
+
+
+def test_nor_does_a_report_show_a_request_for_which_the_disk_has_no_room(rf, settings):
+    settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.FILE_UPLOAD_TEMP_DIR = 1, "/no/such/folder"
+    with pytest.raises(FileNotFoundError) as raised:
+        read_body(rf.post("/", SECRET.format(7), "text/plain"))
     shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
     assert SECRET.format(7) not in shown

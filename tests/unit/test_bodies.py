@@ -264,7 +264,7 @@ def test_a_form_that_was_parsed_does_not_look_unread():
     request = upload(files=[("page", b"content")])
     keep_readable(request)
     assert request.FILES
-    with lend_body(request), pytest.raises(RawPostDataException):
+    with lend_body(request, request), pytest.raises(RawPostDataException):
         assert request.body
     read_body(request)
     with pytest.raises(RawPostDataException):
