@@ -27,6 +27,7 @@ from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.connecting import repeat_if_broken
+from ..storage.cursors import OpenCursors
 from ..storage.errors import is_cut_short, is_lost, sqlstate, transient_cause
 from ..storage.transactions import within_test_case
 from .transactions import RequestTransactions
@@ -102,6 +103,7 @@ class Claim:
         self._reporter = reporter
         self._arrival: RequestOutcome | None = None
         self._outer: Claim | None = None
+        self._cursors = OpenCursors()
 
     # Each mode defines these.
 
@@ -146,6 +148,7 @@ class Claim:
         self._outer = current_claim.get()
         current_claim.set(self)
         self.begin()
+        self._cursors.watch({connections[self.store.alias], *self.transactions.connections})
         self._arrival = arrival
 
     def give_up(self, error: BaseException) -> None:
@@ -194,6 +197,7 @@ class Claim:
         """
         raised = None
         try:
+            self._cursors.leave_to_transaction()
             yield
         except BaseException as error:
             self.roll_back()  # A time limit may have interrupted this.
@@ -206,6 +210,7 @@ class Claim:
             raise
         finally:
             current_claim.set(self._outer)
+            self._cursors.stop_watching()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:

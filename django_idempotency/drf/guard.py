@@ -93,6 +93,7 @@ class Guard:
                 raise
             return self._refuse_late(error)
         finally:
+            self._exception = None  # Its traceback leads back here, and would keep the variables of the handler alive.
             # A project's own dispatch may try the same view once more, which needs a guard of its own.
             for name in self._patched:
                 vars(self._view).pop(name, None)

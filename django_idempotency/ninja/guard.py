@@ -93,6 +93,8 @@ class Guard:
             if not self._exchange.is_in_charge:
                 raise
             return problem_response(error)
+        finally:
+            self._exception = None  # Its traceback leads back here, and would keep the variables of the function alive.
 
     def _find_unclaimed(self) -> str | None:
         """Return the endpoint if the request has a key that is not claimed yet."""

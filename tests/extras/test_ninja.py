@@ -37,6 +37,7 @@ from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.scenarios.table import TABLE, answers
 from tests.scenarios.test_bodies import send_slowly_as_stranger
+from tests.scenarios.test_exceptions import frees_variables
 from tests.scenarios.test_table import Run, possible
 from tests.support.calls import call
 from tests.support.crowds import Crowd
@@ -606,3 +607,7 @@ def test_a_decorator_around_the_urls_may_be_an_object(site, in_atomic_requests):
     first = site.send()
     assert first.status_code == 201
     assert_replays(site.send(), first)
+
+
+def test_an_exception_does_not_keep_the_variables_of_its_function(site):
+    assert frees_variables(site, operation)
