@@ -27,8 +27,8 @@ from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.connecting import repeat_if_broken
-from ..storage.cursors import OpenCursors
 from ..storage.errors import is_cut_short, is_lost, sqlstate, transient_cause
+from ..storage.leftovers import Leftovers
 from ..storage.transactions import within_test_case
 from .transactions import RequestTransactions
 
@@ -103,7 +103,7 @@ class Claim:
         self._reporter = reporter
         self._arrival: RequestOutcome | None = None
         self._outer: Claim | None = None
-        self._cursors = OpenCursors()
+        self.leftovers = Leftovers()
 
     # Each mode defines these.
 
@@ -148,7 +148,7 @@ class Claim:
         self._outer = current_claim.get()
         current_claim.set(self)
         self.begin()
-        self._cursors.watch({connections[self.store.alias], *self.transactions.connections})
+        self.leftovers.watch({connections[self.store.alias], *self.transactions.connections})
         self._arrival = arrival
 
     def give_up(self, error: BaseException) -> None:
@@ -178,6 +178,7 @@ class Claim:
         """
         if isinstance(error, IdempotencyError):
             error.record_id = self.row.id
+        self.leftovers.close_generators(error)
         with self._ending():
             self._abandon(error)
 
@@ -197,7 +198,7 @@ class Claim:
         """
         raised = None
         try:
-            self._cursors.leave_to_transaction()
+            self.leftovers.is_ending = True
             yield
         except BaseException as error:
             self.roll_back()  # A time limit may have interrupted this.
@@ -210,7 +211,7 @@ class Claim:
             raise
         finally:
             current_claim.set(self._outer)
-            self._cursors.stop_watching()
+            self.leftovers.stop_watching(has_failed=bool(self.ended or raised))
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:

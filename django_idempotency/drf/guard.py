@@ -14,13 +14,12 @@ from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import Error as DatabaseFailure
-from django.http import HttpRequest, HttpResponse
+from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils import functional
 from rest_framework import exceptions
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
-from rest_framework.viewsets import ViewSetMixin
 
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
@@ -32,7 +31,7 @@ from ..http.layers import dotted_path
 from ..http.requests import has_key
 from ..http.responses import replace_content
 from ..storage.errors import is_out_of_reach
-from .policies import find_policy
+from .policies import actions_of, find_policy
 from .responses import capture_page, make_placeholder, render_refusal
 
 if TYPE_CHECKING:
@@ -43,6 +42,7 @@ Handler = Callable[..., HttpResponseBase]
 logger = logging.getLogger("django_idempotency")
 
 _PROPERTIES = (property, cached_property, functional.cached_property)
+_DENIALS = (Http404, PermissionDenied, exceptions.NotFound, exceptions.PermissionDenied)
 
 
 class Guard:
@@ -104,7 +104,7 @@ class Guard:
         try:
             return dispatch(self._request, *args, **kwargs)
         except Exception as error:
-            if self._replacement is None or isinstance(error, PermissionDenied | exceptions.PermissionDenied):
+            if self._replacement is None or isinstance(error, _DENIALS):
                 raise
             # An override of finalize_response may need data that only the handler returns.
             logger.exception("finalize_response failed for a recorded response or a refusal, which is sent without it.")
@@ -160,7 +160,7 @@ class Guard:
                 self._replacement = self._refuse(self._abandon(error))
                 return make_placeholder(self._replacement)
             self._exception = error
-            self._exchange.undo()
+            self._exchange.undo(error)
             raise
         finally:
             self._is_running = False
@@ -208,7 +208,9 @@ class Guard:
             view.headers = view.default_response_headers  # The first response has used some of them up.
             return view.finalize_response(view.request, placeholder, *args, **kwargs)
 
-        return replace_content(self._dispatch(finalize, view.args, view.kwargs), self._replacement)
+        response = replace_content(self._dispatch(finalize, view.args, view.kwargs), self._replacement)
+        vars(view)["response"] = response  # A dispatch further out may return it, and it still has the success.
+        return response
 
     def _refuse(self, error: IdempotencyError) -> HttpResponse:
         response = self._view.get_idempotency_error_response(error)
@@ -232,10 +234,11 @@ class _ViewSource(KeySource):
         self, view: IdempotencyMixin, request: Request, policy: ResolvedPolicy, method: str, handler: Handler
     ) -> None:
         super().__init__(request, policy, _name_endpoint(view, request.method or "", policy.endpoint))
-        name = getattr(handler, "__name__", "")
         self._view = view
-        is_usual = name in (method, _action_of(view)) and method == (request.method or "").lower()
-        self._handler = "" if is_usual else f"{method} {name}"
+        name, routed = getattr(handler, "__name__", ""), actions_of(view).get(method)
+        action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
+        is_usual = name in (method, routed) and action == routed and method == (request.method or "").lower()
+        self._handler = "" if is_usual else f"{method} {name} {action}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
     def read_key(self) -> str | None:
@@ -250,13 +253,8 @@ class _ViewSource(KeySource):
 
 
 def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:
-    return endpoint_name(_name_of(type(view)), _action_of(view), method, named)
-
-
-def _action_of(view: IdempotencyMixin) -> str | None:
-    # Only viewsets reserve this name. Another view may keep something there that differs for a retry.
-    action = getattr(view, "action", None) if isinstance(view, ViewSetMixin) else None
-    return action if isinstance(action, str) else None
+    # Not view.action, which the view may change, and then differently for a retry.
+    return endpoint_name(_name_of(type(view)), actions_of(view).get(method.lower()), method, named)
 
 
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)

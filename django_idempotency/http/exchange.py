@@ -26,8 +26,10 @@ from ..core.errors import (
     IdempotencyError,
     MalformedKey,
     MissingKey,
+    OutcomeUnknown,
     ResponseNotStored,
     StoreUnavailable,
+    TransactionConflict,
 )
 from ..core.fingerprint import Content, EmptyBody
 from ..core.keys import record_id
@@ -213,9 +215,10 @@ class Exchange:
                 self._session.leave()
         return None
 
-    def undo(self) -> None:
-        """Undo what a handler that raised an exception has written."""
+    def undo(self, error: Exception) -> None:
+        """Undo what a handler that raised ``error`` has written."""
         if self._claim is not None:
+            self._claim.leftovers.close_generators(error)
             self._claim.undo()
 
     def finish(
@@ -282,7 +285,7 @@ class Exchange:
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
-            if self.is_in_charge and isinstance(error, StoreUnavailable):
+            if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave()  # With SESSION_SAVE_EVERY_REQUEST, Django would fail to read it, and send 500.
             self._report_unprotected()
 

@@ -29,6 +29,7 @@ from ..http.exchange import Exchange, KeySource
 from ..http.problems import problem_response
 from ..http.requests import has_key, read_content
 from ..scopes import GENERIC, by_credential, by_user
+from ..storage.errors import is_out_of_reach
 
 _IN_FORCE = "_idempotency_in_force"
 
@@ -104,7 +105,10 @@ class Guard:
         return endpoint_name(self._name, None, request.method or "", policy.endpoint)
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
-        run_checks: Any = operation._run_checks  # noqa: SLF001 - see above
+        # Copies, because other threads use the same objects.
+        guarded: Any = copy(operation)
+        guarded.api = copy(operation.api)
+        run_checks = guarded._run_checks  # noqa: SLF001 - see above
         on_exception, run = operation.api.on_exception, cast("Any", type(operation).run)
 
         def run_checks_and_claim(request: HttpRequest) -> HttpResponse | None:
@@ -117,19 +121,16 @@ class Guard:
         def undo_first(request: HttpRequest, error: Exception) -> HttpResponse:
             self._note(error)
             if not operation.is_async:  # An event loop must not wait for the database.
-                self._exchange.undo()
+                self._exchange.undo(error)
             return on_exception(request, error)
 
-        # Copies, because other threads use the same objects.
-        guarded: Any = copy(operation)
         guarded._run_checks = await_checks_and_claim if operation.is_async else run_checks_and_claim  # noqa: SLF001
-        guarded.api = copy(operation.api)
         guarded.api.on_exception = undo_first
         response: HttpResponseBase = (to_sync(run) if operation.is_async else run)(
             guarded, self._request, **self._arguments
         )
         if operation.is_async and self._exception is not None:
-            self._exchange.undo()
+            self._exchange.undo(self._exception)
         if isinstance(self._exception, ValidationError):
             # Ninja sends 422, which would be recorded. But the corrected request must find the key free. This comes
             # after the exception handlers, because one of the project may read the status.
@@ -157,6 +158,8 @@ class Guard:
             # An operation raised it. An exception handler of the project could only make it less exact.
             with self._exchange.functions_told_apart():
                 raise error
+        if is_out_of_reach(error) and self._find_unclaimed():
+            raise error  # for outage_refused. An exception handler of the project may make 500 of any error.
         self._exception = error
 
 

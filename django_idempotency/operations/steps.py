@@ -262,7 +262,11 @@ class Op:
                 if self._durable:
                     self._claim.watch_transaction()
                 self._claim.transactions.on_reopen()
-                yield
+                try:
+                    yield
+                except BaseException as error:
+                    self._claim.leftovers.close_generators(error, own_blocks=1)
+                    raise
                 if self._durable:
                     isolate_hooks(connection)
                     hooks = connection.run_on_commit

@@ -252,11 +252,13 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
             "put it into a module named 'operations' of an installed app, which every sweeper imports"
         )
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
+    claim.leftovers.watch([connections[claim.store.alias]])
     try:
         claim.start_renewal()
         run(claim, definition, compensating=_settle_open_call(claim, record, definition, record.progress))
     finally:
         claim.stop_renewal()
+        claim.leftovers.stop_watching(has_failed=claim.sealed is None)
         current_claim.reset(outer)
     return SweepOutcome.FINISHED
 

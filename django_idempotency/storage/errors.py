@@ -84,10 +84,12 @@ def keeps_session(error: BaseException) -> bool:
 
 def is_out_of_reach(error: BaseException) -> bool:
     """Return ``True`` if no session could be had, or if it has ended, ``False`` otherwise."""
+    if not isinstance(error, OperationalError):
+        return False
     state = sqlstate(error)
     # The errors of SQLite have none.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
-    return is_lost(state) and isinstance(error, OperationalError) and has_state
+    return is_lost(state) and has_state
 
 
 def is_lost(state: str | None) -> bool:

@@ -37,7 +37,7 @@ from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.scenarios.table import TABLE, answers
 from tests.scenarios.test_bodies import send_slowly_as_stranger
-from tests.scenarios.test_exceptions import frees_variables
+from tests.scenarios.test_leftovers import frees_variables
 from tests.scenarios.test_table import Run, possible
 from tests.support.calls import call
 from tests.support.crowds import Crowd
@@ -372,6 +372,7 @@ def test_checks_judge_the_policy(site):
 @postgres_only
 def test_the_database_is_down_while_ninja_asks_who_calls(site, caplog):
     api, publish = add_api(site, auth=django_auth)
+    api.add_exception_handler(Exception, lambda request, error: api.create_response(request, {}, status=500))
     add_payments(api)
     publish()
     site.client("ann")

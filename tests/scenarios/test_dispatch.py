@@ -99,3 +99,18 @@ def test_marks_of_decorators_on_a_base_class_reach_the_view(decorators):
     marked = method_decorator(transaction.non_atomic_requests, name="dispatch")(type("Marked", (APIView,), {}))
     cls = method_decorator(decorators, name="dispatch")(type("Charge", (IdempotencyMixin, marked), {}))
     assert cls.as_view()._non_atomic_requests == {"default"}
+
+
+def test_a_dispatch_that_returns_the_attribute_sends_no_success_that_was_rolled_back(site):
+    class Charge(IdempotencyMixin, APIView):
+        def dispatch(self, request):
+            super().dispatch(request)
+            return self.response
+
+        def post(self, request):
+            effect()
+            transaction.set_rollback(True)
+            return Response({}, status=201)
+
+    site.add(Charge.as_view())
+    assert (site.send().status_code, rows()) == (500, 0)

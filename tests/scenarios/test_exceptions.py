@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import gc
-import weakref
-
 import pytest
 from django.core.exceptions import ValidationError
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection
 from django.http import Http404
 from rest_framework.exceptions import NotFound
 from rest_framework.response import Response
@@ -18,7 +15,6 @@ from django_idempotency.drf import IdempotencyMixin
 from example_project.payments.models import Transfer
 
 from .site import assert_replays, effect, records, rows
-from .ways import Reply, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -115,47 +111,3 @@ def test_an_exception_handler_that_makes_up_for_the_error_keeps_what_it_wrote(si
     first = site.send()
     assert (first.status_code, rows()) == (201, 1)
     assert_replays(site.send(), first)
-
-
-def frees_variables(site, way):
-    """Whether the variables of a view that has raised are gone with its request, without the garbage collector."""
-    variables = []
-
-    def handle(call):
-        unread = Transfer.objects.iterator()
-        variables.append(weakref.ref(unread))
-        raise NotFound
-
-    site.add(way(handle, {"required": False}))
-    gc.disable()
-    try:
-        assert site.send(None).status_code == 404
-        return variables[0]() is None
-    finally:
-        gc.enable()
-
-
-def test_an_exception_does_not_keep_the_variables_of_its_view(site):
-    """With ATOMIC_REQUESTS, an iterator among them would close its cursor in the transaction of another request."""
-    assert frees_variables(site, viewset)
-
-
-@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL keeps cursors")
-@pytest.mark.parametrize("fails", [True, False])
-def test_an_iterator_that_outlives_its_view_breaks_no_later_transaction(site, fails):
-    unread = []
-
-    def handle(call):
-        effect()
-        unread.append(Transfer.objects.iterator())
-        next(unread[0])
-        if fails:
-            raise Http404
-        return Reply(201)
-
-    site.add(viewset(handle, {}))
-    assert site.send().status_code == (404 if fails else 201)
-    with transaction.atomic():
-        later = effect()
-        unread.pop().close()  # as the garbage collector does
-    assert Transfer.objects.filter(pk=later.pk).exists()

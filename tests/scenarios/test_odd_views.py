@@ -107,6 +107,14 @@ class TestMethods:
         assert first.status_code == 201
         assert_replays(site.send(), first)
 
+    def test_a_viewset_that_chooses_another_action_for_the_retry_does_not_run_it(self, site):
+        def initial(view, request):
+            view.action = "update" if rows() else "create"
+
+        site.add(viewset(Handling(answers()), {}, initial=initial))
+        assert site.send().status_code == 201
+        assert (problem(site.send()), rows()) == ("key-reused", 1)
+
     def test_finalize_response_may_deny_a_replay(self, site):
         def finalize_response(view, request, response):
             if "Blocked" in request.headers:

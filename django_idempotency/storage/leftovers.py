@@ -1,0 +1,87 @@
+"""What the code under a claim leaves open in generators that it has not read to their end.
+
+The garbage collector closes such a generator at any time, perhaps in another request. If it is in an ``atomic()``
+block, Django ends the block of that request instead. If it comes from ``QuerySet.iterator()``, Django closes a cursor
+that has ended with its transaction, and that error silently breaks the present one. Or it waits for ever for a lock of
+the driver that its own thread holds.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+from weakref import WeakSet
+
+from django.db import Error as DatabaseFailure
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+
+class Leftovers:
+    """Watches the connections of a claim."""
+
+    def __init__(self) -> None:
+        self._depths: dict[BaseDatabaseWrapper, int] = {}
+        self._replaced: dict[BaseDatabaseWrapper, Callable[[], Any] | None] = {}
+        self._lasting: WeakSet[Any] = WeakSet()
+        """The cursors that were opened outside a transaction."""
+        self.is_ending = False
+        """Whether the transactions of the claim are about to end, or have ended."""
+
+    def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
+        for connection in connections:
+            self._depths[connection] = len(connection.atomic_blocks)
+            # Not by execute_wrapper(), which would keep statements from sharing a round trip.
+            if connection.vendor == "postgresql":
+                self._replaced[connection] = vars(connection).get("chunked_cursor")
+                vars(connection)["chunked_cursor"] = partial(self._open, connection, connection.chunked_cursor)
+
+    def close_generators(self, error: BaseException | None, *, own_blocks: int = 0) -> None:
+        """Close the generators of the code that has raised ``error``, if one of them is in an ``atomic()`` block.
+
+        :param own_blocks: how many blocks the claim has opened since ``watch``.
+        """
+        is_open = any(len(each.atomic_blocks) > depth + own_blocks for each, depth in self._depths.items())
+        if is_open and error is not None:
+            traceback.clear_frames(error.__traceback__)  # Not always, because reports of errors show the variables.
+
+    def stop_watching(self, *, has_failed: bool) -> None:
+        """:param has_failed: no stream of a response reads from the cursors any more."""
+        self.is_ending = True
+        while self._replaced:
+            connection, before = self._replaced.popitem()
+            vars(connection).pop("chunked_cursor", None)
+            if before is not None:  # That of an outer claim, or of a profiler.
+                vars(connection)["chunked_cursor"] = before
+        for cursor in [*self._lasting] if has_failed else ():
+            # Otherwise, the connection is closed, or back in its pool.
+            if cursor.connection is cursor.db.connection:
+                with suppress(DatabaseFailure), cursor.db.wrap_database_errors:
+                    cursor.close()
+            cursor.close = _build_silent_close(cursor)
+
+    def _open(self, connection: BaseDatabaseWrapper, open_cursor: Callable[[], Any]) -> Any:
+        cursor = open_cursor()
+        if not connection.in_atomic_block:
+            self._lasting.add(cursor)
+            return cursor
+        block, savepoints = connection.atomic_blocks[-1], [*connection.savepoint_ids]
+        close, close_silently = cursor.close, _build_silent_close(cursor)
+
+        def close_if_it_exists() -> None:
+            is_in_block = (
+                block in connection.atomic_blocks and connection.savepoint_ids[: len(savepoints)] == savepoints
+            )
+            (close if is_in_block and not self.is_ending else close_silently)()
+
+        cursor.close = close_if_it_exists
+        return cursor
+
+
+def _build_silent_close(cursor: Any) -> Callable[[], None]:
+    """Return a function that closes a cursor of the server without a statement and without a lock."""
+    from psycopg import Cursor  # It is not installed for other databases.
+
+    return partial(Cursor.close, cursor.cursor)

@@ -1,0 +1,128 @@
+"""Generators that a view has not read to their end. The garbage collector closes them in some later request."""
+
+from __future__ import annotations
+
+import gc
+import weakref
+from contextlib import suppress
+
+import pytest
+from django.db import connection, transaction
+from django.http import Http404
+from rest_framework.exceptions import NotFound
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.functions import once
+from django_idempotency.operations import operation
+from example_project.payments.models import Transfer
+
+from .site import effect, records, rows
+from .ways import Reply, viewset
+
+pytestmark = pytest.mark.usefixtures("committed")
+postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL keeps cursors")
+
+
+def frees_variables(site, way):
+    """Whether the variables of a view that has raised are gone with its request, without the garbage collector."""
+    variables = []
+
+    def handle(call):
+        unread = Transfer.objects.iterator()
+        variables.append(weakref.ref(unread))
+        raise NotFound
+
+    site.add(way(handle, {"required": False}))
+    gc.disable()
+    try:
+        assert site.send(None).status_code == 404
+        return variables[0]() is None
+    finally:
+        gc.enable()
+
+
+def test_an_exception_does_not_keep_the_variables_of_its_view(site):
+    """With ATOMIC_REQUESTS, an iterator among them would close its cursor in the transaction of another request."""
+    assert frees_variables(site, viewset)
+
+
+@postgres_only
+@pytest.mark.parametrize("fails", [True, False])
+def test_an_iterator_that_outlives_its_view_breaks_no_later_transaction(site, fails):
+    unread = []
+
+    def handle(call):
+        effect()
+        unread.append(Transfer.objects.iterator())
+        next(unread[0])
+        if fails:
+            raise Http404
+        return Reply(201)
+
+    site.add(viewset(handle, {}))
+    assert site.send().status_code == (404 if fails else 201)
+    with transaction.atomic():
+        later = effect()
+        unread.pop().close()  # as the garbage collector does
+    assert Transfer.objects.filter(pk=later.pk).exists()
+
+
+@postgres_only
+def test_nor_does_one_of_a_block_that_the_view_has_rolled_back(site):
+    def handle(call):
+        effect()
+        with suppress(LookupError), transaction.atomic():
+            unread = Transfer.objects.iterator()
+            next(unread)
+            raise LookupError
+        unread.close()
+        return Reply(201)
+
+    site.add(viewset(handle, {}))
+    assert (site.send().status_code, rows()) == (201, 1)
+
+
+@postgres_only
+def test_an_operation_that_is_held_closes_the_cursors_between_its_steps():
+    unread = []
+
+    @once(key="{order}")
+    @operation("leftovers.held")
+    def pay(op, order):
+        unread.append(Transfer.objects.iterator())
+        next(unread[0])
+        op.call("bank", lambda key: 1 / 0)
+
+    effect()
+    with pytest.raises(OutcomeUnknown):
+        pay(order=7)
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT count(*) FROM pg_cursors")
+        assert cursor.fetchone() == (0,)
+
+
+def fail_in_a_block(*_):
+    def in_a_block():
+        with transaction.atomic():
+            yield effect()
+
+    unread = in_a_block()
+    next(unread)
+    raise Http404
+
+
+def test_a_generator_in_a_block_does_not_end_that_of_the_caller():
+    bill = once(key="{order}", name="leftovers.bill", mode=IdempotencyMode.ATOMIC)(lambda order: fail_in_a_block())
+    with transaction.atomic():
+        effect("of the caller")
+        with suppress(Http404):
+            bill(7)
+        gc.collect()
+    assert [each.memo for each in Transfer.objects.all()] == ["of the caller"]
+
+
+def test_nor_does_it_keep_the_block_of_a_phase_open(site):
+    pay = operation("leftovers.pay")(lambda op: op.finish(fail_in_a_block))
+    site.add(viewset(lambda call: pay(), {"mode": IdempotencyMode.PHASED}))
+    assert (site.send().status_code, rows(), records()) == (404, 0, 0)
