@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial, update_wrapper
+from functools import partial, update_wrapper, wraps
 from inspect import unwrap
 from typing import Any, TypeVar, overload
 
-from asgiref.sync import sync_to_async
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 from django.utils.decorators import method_decorator
@@ -56,6 +56,7 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     if policy.endpoint is None:
         validate_name(named)
     if isinstance(view, type) and issubclass(view, View):
+        _continue_with_super(view)
         return method_decorator(lambda dispatch: _protect(dispatch, policy), name="dispatch")(view)
     guarded = _guard_async(view, named, policy) if is_async(view) else _guard(view, named, policy)
     protected: Any = update_wrapper(guarded, view)
@@ -63,6 +64,21 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     protected.idempotency_policy = policy
     protected.idempotency_origin = view
     return protected
+
+
+def _continue_with_super(cls: Any) -> None:
+    """Give a class a ``dispatch`` of its own, unless it has one.
+
+    method_decorator would call the inherited one directly. In a subclass, other bases come before that, and may check
+    access.
+    """
+    if "dispatch" not in vars(cls):
+
+        @wraps(cls.dispatch)
+        def dispatch(self: Any, *args: Any, **kwargs: Any) -> Any:
+            return super(cls, self).dispatch(*args, **kwargs)
+
+        cls.dispatch = markcoroutinefunction(dispatch) if iscoroutinefunction(cls.dispatch) else dispatch
 
 
 def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:

@@ -206,6 +206,20 @@ def test_a_subclass_of_a_protected_view_may_check_access_by_a_decorator(site):
     assert (first.status_code, site.send(user=None).status_code, rows()) == (201, 302, 1)
 
 
+def test_another_base_of_a_subclass_still_checks_access(site):
+    class ForStaff(View):
+        def dispatch(self, request):
+            return super().dispatch(request) if request.user.is_staff else HttpResponse(status=403)
+
+    @idempotent_view(endpoint="refund")
+    class Refund(View):
+        def post(self, request):
+            return HttpResponse(effect().pk, status=201)
+
+    site.add(type("RefundForStaff", (Refund, ForStaff), {}).as_view())
+    assert (site.send().status_code, rows()) == (403, 0)
+
+
 def test_the_page_of_an_error_has_the_language_that_an_asynchronous_view_has_chosen():
     async def view():
         translation.activate("de")
