@@ -51,7 +51,7 @@ def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRen
 
 
 def _render_representation(response: Any, renderer: Any) -> HttpResponse:
-    body = renderer.render(response.data, renderer.media_type, response.renderer_context)
+    body = renderer.render(response.data, renderer.media_type, {**response.renderer_context, "response": response})
     result = HttpResponse(body, status=response.status_code, content_type=renderer.media_type)
     for name, value in response.items():
         if name.lower() != "content-type":

@@ -150,8 +150,7 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
     _rewind(request, is_parsed=is_parsed)
-    if seen is not request and isinstance(own := getattr(seen, "_stream", None), io.BytesIO):
-        own.seek(0)
+    _rewind_own(request, seen)
 
 
 @contextmanager
@@ -180,6 +179,14 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
         vars(request).update(kept)
         if _is_file(kept.get("_stream")):
             kept["_stream"].seek(0)
+        _rewind_own(request, seen)
+
+
+def _rewind_own(request: HttpRequest, seen: Any) -> None:
+    """Rewind the stream that the REST framework makes of ``request.body``. A parser may have closed it."""
+    own = None if seen is request else getattr(seen, "_stream", None)
+    if isinstance(own, io.BytesIO) and not own.closed:
+        own.seek(0)
 
 
 def _rewind(request: Any, *, is_parsed: bool) -> None:
@@ -226,7 +233,7 @@ def read_body(request: HttpRequest) -> Body:
 def _is_cut_off(request: Any) -> bool:
     """Return ``True`` if ``request.body`` has only a part of what the client wanted to send, ``False`` otherwise."""
     stream: Any = getattr(request, "_stream", None)
-    length = request.META.get("CONTENT_LENGTH") or ""
+    length = _read_length(request)
     if not (isinstance(stream, io.BytesIO) and length.isdecimal() and len(stream.getvalue()) < int(length)):
         return False
     # A middleware may have replaced the stream too, and left the length. Most do so with JSON, which shows its end.
@@ -235,6 +242,10 @@ def _is_cut_off(request: Any) -> bool:
             json.loads(request.body)
             return False
     return True
+
+
+def _read_length(request: HttpRequest) -> str:
+    return str(request.META.get("CONTENT_LENGTH") or "")  # A middleware may have put a number there.
 
 
 def _is_json(content_type: str) -> bool:
@@ -329,7 +340,7 @@ def _read_parsed_form(request: HttpRequest) -> Body:
             "calls request.read(), and let it use request.body instead."
         )
     fields, files = request.POST, request.FILES
-    length = request.META.get("CONTENT_LENGTH") or ""
+    length = _read_length(request)
     # Django silently drops parts that it cannot read. If the stream was consumed before, it drops all of them.
     if not fields and not files and not (length.isdecimal() and _is_empty_form(request, int(length))):
         raise MalformedBody("no part of its form can be read, or something in front of the view has read them before")

@@ -288,6 +288,15 @@ class TestThePageForPeople:
             assert (again.headers["Content-Type"], list(again.json())) == ("application/json", ["transfer"])
         assert (handler.entered, rows()) == (1, 1)
 
+    def test_the_renderer_of_the_representation_may_read_the_response(self, site):
+        class Envelope(JSONRenderer):
+            def render(self, data, media_type, context):
+                return super().render({"code": context["response"].status_code})
+
+        site.add(viewset(Handling(answers()), {}, renderer_classes=[Envelope, BrowsableAPIRenderer]))
+        assert site.send(headers=self.HTML).status_code == 201
+        assert site.send().json() == {"code": 201}
+
     def test_the_page_is_made_after_the_commit(self, site, in_atomic_requests):
         in_atomic_requests()
         seen = []

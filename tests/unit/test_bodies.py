@@ -130,6 +130,12 @@ def test_a_part_of_json_is_refused_too(part, subtype):
         read_body(request)
 
 
+def test_a_middleware_may_correct_the_length_by_a_number():
+    request = post(b'{"a": 1}')
+    request.META["CONTENT_LENGTH"] = len(request.body)
+    assert read_body(request) == read_body(post(b'{"a": 1}'))
+
+
 def test_a_stream_that_middleware_unpacks():
     request = post(gzip.compress(b'{"a": 1}'))
     request._stream = gzip.GzipFile(fileobj=request._stream)
