@@ -7,7 +7,7 @@ from datetime import timedelta
 
 import psycopg
 import pytest
-from django.db import connections
+from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims import renewal
@@ -18,6 +18,7 @@ from django_idempotency.conf import current
 from django_idempotency.core.errors import InProgress, LeaseLost, StoreUnavailable, TransactionConflict
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
+from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import State
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
@@ -91,6 +92,18 @@ def test_a_conflict_about_the_rows_of_the_project_is_no_take_over(lab, request_o
     with pytest.raises(TransactionConflict):
         first.finish(HandlerResult(201, lambda: CREATED))
     assert lab.ask("SELECT array_agg(key) FROM idempotency_key") == ["second"], "the retry need not wait for a lease"
+
+
+def test_nor_is_such_a_conflict_in_a_phase(lab, request_on):
+    lab.do("CREATE TABLE effect (n int)")
+    ours, theirs = (strict_session(lab, "serializable", "server") for _ in range(2))
+    claim = request_on(ours, mode=IdempotencyMode.PHASED)
+    with pytest.raises(OperationalError, match="could not serialize"), transaction.atomic(ours):  # noqa: PT012
+        with transaction.atomic(theirs):
+            for alias in (ours, theirs):
+                lab.do("INSERT INTO effect SELECT count(*) FROM effect", alias=alias)
+        claim.advance(Progress("pay", {}), stale_after=60, durable=True)
+    claim.abandon()
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,9 @@ BEGIN
     WHERE k.id = p_id AND k.owner_token = p_token;
     RETURN FOUND;
 EXCEPTION WHEN serialization_failure THEN
+    IF current_setting('transaction_isolation') = 'serializable' THEN
+        RAISE;  -- The conflict may be about the rows of the project.
+    END IF;
     RETURN false;
 END
 $$;
