@@ -97,24 +97,24 @@ def judge(key: Any) -> Verdict:
     state = find_state(key)
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]
-    if key.response_status >= 400:
-        return _FAILED if key.response_status >= 500 else _DECLINED
-    if key.response_status >= 300:
+    status, headers = key.response_status, {name.lower(): value for name, value in key.response_headers or ()}
+    if 300 <= status < 400 or "x-inertia-location" in headers:  # Inertia redirects with 409.
         return _REDIRECTED
-    if key.response_status == 200 and _is_page(key):
+    if status >= 400:
+        return _FAILED if status >= 500 else _DECLINED
+    if _is_page(key, headers):
         return _SHOWN
-    is_forgotten = key.response_body is None and not key.response_headers  # It may have been a page.
-    if key.response_status == 202 or (key.response_status == 200 and is_forgotten):
+    is_forgotten = key.response_body is None and not headers  # It may have been a page.
+    if status == 202 or (status == 200 and is_forgotten):
         return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 
 
-def _is_page(key: Any) -> bool:
-    headers = {name.lower(): value for name, value in key.response_headers or ()}
-    if any(name.startswith("hx-") for name in headers):
-        return True  # They tell htmx what to show, such as another page.
+def _is_page(key: Any, headers: dict[str, str]) -> bool:
+    if any(name.startswith(("hx-", "x-inertia")) for name in headers):
+        return True  # They tell a script what to show, such as another page.
     # Django calls an empty body HTML, but it is the usual answer to a webhook.
-    return key.response_body != b"" and "html" in headers.get("content-type", "")
+    return key.response_status == 200 and key.response_body != b"" and "html" in headers.get("content-type", "")
 
 
 def tell_story(key: Any) -> list[tuple[str, str]]:

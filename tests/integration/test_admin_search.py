@@ -193,8 +193,13 @@ class TestStory:
                 "It went through.",
             ),
             (
-                lambda user: answered(user, status=200, response_headers=[["HX-Redirect", "/"]], response_body=b""),
+                lambda user: answered(user, status=204, response_headers=[["HX-Redirect", "/"]], response_body=b""),
                 "Answered with a page",
+                "We are still checking",
+            ),
+            (
+                lambda user: answered(user, status=409, response_headers=[["X-Inertia-Location", "/"]]),
+                "Sent to another page",
                 "We are still checking",
             ),
             (lambda user: answered(user, status=202), "Answered without a result", "We are still checking"),

@@ -46,6 +46,14 @@ def test_a_model_may_have_a_field_named_idempotency_key(committed, admin_client)
     assert (response.status_code, Group.objects.count()) == (302, 1)
 
 
+@pytest.mark.urls(__name__)
+def test_the_script_has_the_nonce_of_the_page(admin_user, rf):
+    request = rf.get("/")
+    request.user = admin_user
+    page = IdempotentModelAdmin(Group, site).add_view(request, extra_context={"csp_nonce": "abc"})
+    assert 'forms.js" nonce="abc"' in page.render().content.decode()
+
+
 def test_a_unit_test_need_not_have_a_site():
     assert IdempotentModelAdmin(Group, None).model is Group
 
