@@ -141,6 +141,11 @@ class _Trial:
         again = self._send()
         self._note("the same request, as if no response had arrived", [again])
         self._judge([*responses, again])
+        if sent[-1] < self._count_outside():
+            self._fail(
+                "A replay sends mails or calls another system.",
+                "Do it in the handler. Decorators above the protection, dispatch and finalize_response run each time.",
+            )
         if sent[0] < sent[1] < sent[2]:
             self._fail(
                 "The view sends mails or calls another system. Its first attempt was rolled back, and it did so again.",
@@ -223,7 +228,7 @@ class _Trial:
             self._fail(f"No retry succeeds: {_explain(last)}", advice)
         if effects < 1:
             self._fail("The request succeeds, and effects() is as before.", _COUNT)
-        if any(each.status_code < 400 and each.content != last.content for each in responses):
+        if len({each.getvalue() for each in responses if each.status_code < 400}) > 1:
             self._fail("The retry got another response than the first attempt.", advice)
         if REPLAYED not in last:
             # Its first attempt could not be made to fail, so the requests at once were no race for a new key.

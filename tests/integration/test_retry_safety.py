@@ -10,7 +10,7 @@ from asgiref.sync import async_to_sync
 from django.contrib.auth.models import User
 from django.core import mail
 from django.db import IntegrityError, connection, connections, transaction
-from django.http import JsonResponse
+from django.http import JsonResponse, StreamingHttpResponse
 from django.test import TestCase
 from django.urls import path
 
@@ -274,3 +274,20 @@ def test_the_asynchronous_client_does_so_too(settings):
     for how, count in (({}, 1), ({}, 2), (mine, 3), (mine, 3)):
         assert post("/pay/", BODY, content_type="application/json", **how).status_code == 201
         assert Transfer.objects.count() == count
+
+
+def test_a_mail_for_each_replay(fault_of):
+    protected = idempotent_view(endpoint="pay")(pay)
+
+    def mail_afterwards(request):
+        response = protected(request)
+        if response.status_code == 201:
+            send_mail()
+        return response
+
+    assert "A replay sends mails" in fault_of(mail_afterwards)
+
+
+def test_a_response_may_be_a_stream(check):
+    report = check(idempotent_view(endpoint="pay")(lambda request: StreamingHttpResponse([pay(request).content])))
+    assert "200 replayed. Effects: 1" in str(report)
