@@ -17,10 +17,12 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.db import connections
 
 from ..core.wording import number_of
 from ..recovery import sweeping
 from ..recovery.sweeping import SweepOutcome
+from ..storage.connecting import drop_if_broken
 from . import reports
 from .reports import Options, Output
 
@@ -94,6 +96,8 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     def sweep(report: SweepReport) -> None:
         if stop.asked:
             return
+        if options["forever"]:
+            drop_if_broken(connections[report.database])  # It may be older than CONN_MAX_AGE.
         for swept in sweeping.sweep(report.database, limit=options["limit"]):
             report.outcomes[swept.outcome] += 1
             reason = f": {swept.reason}" if swept.reason else ""
