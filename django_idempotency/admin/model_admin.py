@@ -16,7 +16,7 @@ from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.translation import gettext
 
-from ..checks.settings import admin_of_routed_model
+from ..checks import settings as checks
 from ..core.fingerprint import FingerprintRules
 from ..core.policy import IdempotencyPolicy
 from ..core.states import IdempotencyMode
@@ -54,7 +54,7 @@ class IdempotentModelAdmin(_ModelAdmin):
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        return [*super().check(**kwargs), *admin_of_routed_model(self.model, self.idempotency_policy, type(self))]
+        return [*super().check(**kwargs), *checks.model_admin(self.model, self.idempotency_policy, type(self))]
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.

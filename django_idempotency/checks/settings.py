@@ -100,16 +100,18 @@ def key_routers() -> Iterator[CheckMessage]:
                 )
 
 
-def admin_of_routed_model(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
-    """Check that an ``IdempotentModelAdmin`` changes the row that it has shown."""
+def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
+    """Check that an ``IdempotentModelAdmin`` keeps its keys in the database whose rows it shows."""
     with suppress(ImproperlyConfigured, LookupError):  # Other checks report these.
         follows_key = any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
-        if follows_key and alias_of(current().resolve(policy)) != (shown := written_to(model)):
+        of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
+        if of_keys != of_rows and (follows_key or None not in (of_keys, of_rows)):
+            harm = "change another row with the same id there" if follows_key else "commit them separately"
             yield found(
                 "E017",
-                f"The admin shows the rows of {model.__name__} on {shown!r}. A KeyRouter would send its changes to the "
-                "database of their key, where another row may have the same id.",
-                f"Set idempotency_policy = IdempotencyPolicy(using={shown!r}), or use Django's ModelAdmin.",
+                f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "
+                f"another database, and {harm}.",
+                f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), or use Django's ModelAdmin.",
                 admin,
             )
 

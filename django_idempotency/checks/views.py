@@ -20,7 +20,7 @@ from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
 from .ids import found
 from .settings import listed
-from .terms import alias_of, drf_inspection, resolved
+from .terms import alias_of, drf_inspection, protections_of, resolved
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 
@@ -42,7 +42,8 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
 
 
 def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
-    protected = [view for view in views if view.is_protected]
+    drf = drf_inspection()
+    protected = [view for view in views if protections_of([view]) or (drf and drf.has_policy_hook(view))]
     for view in protected:
         if view.is_in_atomic:
             yield found(
@@ -87,6 +88,14 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
             "access, silence this check.",
             protection.view,
         )
+    # as_view() refuses these decorators, but a package may add its own later.
+    if protection.skipped_guard:
+        yield found(
+            "E018",
+            f"{protection.skipped_guard} checks access inside its handler, so a replay would skip it.",
+            "Check access in permission_classes too, and silence this check then.",
+            protection.view,
+        )
     if released := policy.outcomes.released_successes:
         yield found(
             "W029",
@@ -99,7 +108,7 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
 
 
 def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
-    for model in sorted(protection.models, key=str):
+    for model in sorted(protection.models if protection.endpoints else (), key=str):
         written = written_to(model)
         if written not in (alias, None):
             yield found(

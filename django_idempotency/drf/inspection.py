@@ -11,9 +11,9 @@ from rest_framework.views import APIView
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http import inspection as plain
-from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator, reached_classes
+from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator, only_models, reached_classes
 from ..http.layers import dotted_path, layers_of, own_attribute
-from ..http.validation import find_inherited, mentions
+from ..http.validation import find_access_decorator, find_inherited, mentions
 from .mixin import IdempotencyMixin
 from .policies import Mark, find_called, find_marks, mark_of
 
@@ -48,7 +48,7 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
     if plain.find_protections(view):
         yield Fault(view.name, "is decorated with idempotent_view", _FOR_API_VIEWS)
     protected = issubclass(cls, IdempotencyMixin)
-    if protected and IdempotencyMixin not in reached_classes(cls):
+    if protected and IdempotencyMixin not in reached_classes(cls) and _find_declared(view):
         yield Fault(view.name, "has IdempotencyMixin behind a dispatch() without super()", _CALL_SUPER)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
@@ -62,9 +62,11 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
 
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by the mixin: one for all handlers that share a policy."""
+    return _find_declared(view) if _is_api_view(view.cls) and IdempotencyMixin in reached_classes(view.cls) else []
+
+
+def _find_declared(view: ViewInUse) -> list[Protection]:
     cls = view.cls
-    if not (_is_api_view(cls) and IdempotencyMixin in reached_classes(cls)):
-        return []
     base, hooks = _read_attribute(view, "idempotency_policy"), find_inherited(cls.__mro__, "get_idempotency_policy")
     # An override may choose among other policies, and never read this one.
     if not any(mentions(hook, "idempotency_policy") for hook in hooks):
@@ -92,7 +94,7 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
     names = (f"{endpoint}:{name}" if actions else endpoint for _, name in handlers)
-    called = (each for method, name in handlers if method in methods for each in find_called(cls, name))
+    called = [each for method, name in handlers if method in methods for each in find_called(cls, name)]
     return Protection(
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers}))})",
         policy=policy,
@@ -103,6 +105,7 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
         own_scope=_overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
+        skipped_guard=find_access_decorator(*called),
         models=_find_models(view),
     )
 
@@ -153,6 +156,5 @@ def _admits_anonymous(permission: Any) -> bool:
 
 
 def _find_models(view: ViewInUse) -> frozenset[Any]:
-    declared = getattr(_read_attribute(view, "queryset"), "model", None)
     meta = getattr(_read_attribute(view, "serializer_class"), "Meta", None)
-    return frozenset(model for model in (declared, getattr(meta, "model", None)) if model is not None)
+    return only_models(_read_attribute(view, "queryset"), getattr(meta, "model", None))

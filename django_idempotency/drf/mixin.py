@@ -164,7 +164,7 @@ def _validate_order(cls: type) -> None:
 def _validate_marks(cls: type) -> None:
     """:raises TypeError: ``@idempotent`` is on a method where it has no effect."""
     for name, attribute in vars(cls).items():
-        if mark_of(attribute) is None:
+        if not callable(attribute) or mark_of(attribute) is None:  # Another attribute may be lazy, and run a query.
             continue
         mapping = getattr(attribute, "mapping", None)
         methods = {method.upper() for method in mapping} if mapping else {name.upper()}

@@ -48,6 +48,8 @@ def _extend_handlers(cls: Any) -> None:
 
     of_view = type(cls.schema)
     own_bases = {*of_view.__mro__} - {*api_settings.DEFAULT_SCHEMA_CLASS.__mro__}
+    if all(issubclass(each, _ContractSchema) for each in own_bases):
+        return  # The project has none. The next line would evaluate each classproperty of the view.
     for name in get_view_method_names(cls):
         # @extend_schema leaves a class there, and @action(schema=...) an instance.
         described = get_class(getattr(getattr(cls, name), "kwargs", {}).get("schema"))

@@ -9,8 +9,11 @@ from types import FunctionType
 from typing import Any
 
 from django.db import transaction
+from django.db.models import Manager, Model, QuerySet
+from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.decorators import method_decorator
+from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
@@ -41,13 +44,9 @@ class ViewInUse:
         return own_attribute(self.view, "cls") or own_attribute(self.view, "view_class")
 
     @property
-    def is_protected(self) -> bool:
-        return hasattr(self.cls, "idempotency_policy") or bool(find_protections(self))
-
-    @property
     def has_unreached_protection(self) -> bool:
         """``True`` if its only protection is in a ``dispatch`` that is never called, ``False`` otherwise."""
-        return not self.is_protected and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
+        return not find_protections(self) and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
 
     @property
     def is_in_atomic(self) -> bool:
@@ -75,6 +74,7 @@ class Protection:
     :param asks_middleware: a middleware authenticates the callers, and not the view.
     :param anonymous: why callers can be anonymous, if that is certain.
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
+    :param skipped_guard: the module of a decorator of its handler that is known to check access.
     :param models: the models that the view names.
     """
 
@@ -86,6 +86,7 @@ class Protection:
     asks_middleware: bool = False
     anonymous: str | None = None
     skips_decorator: bool = False
+    skipped_guard: str | None = None
     models: frozenset[Any] = frozenset()
 
 
@@ -107,7 +108,6 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     found = [(name, policy, UNSAFE_METHODS)]
     for method, handler, function in find_handlers(view) if hasattr(view.cls, "http_method_names") else ():
         found.append((f"{name}.{handler}", own_attribute(function, "idempotency_policy"), frozenset({method})))
-    models = {getattr(view.cls, "model", None), getattr(getattr(view.cls, "queryset", None), "model", None)} - {None}
     return [
         Protection(
             view=each,
@@ -117,11 +117,17 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             ),
             identity=id(origin),
             asks_middleware=True,
-            models=frozenset(models),
+            models=only_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
         )
         for each, policy, methods in found
         if isinstance(policy, IdempotencyPolicy)
     ]
+
+
+def only_models(*values: Any) -> frozenset[type[Model]]:
+    """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything."""
+    found = (each.model if issubclass(type(each), QuerySet | Manager) else each for each in values)
+    return frozenset(each for each in found if issubclass(type(each), ModelBase))
 
 
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
@@ -130,15 +136,15 @@ def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
     pairs = actions if isinstance(actions, dict) else {method: method for method in view.cls.http_method_names}
     for method, name in pairs.items():
         handler = getattr(view.cls, name, None)
-        if method.upper() in UNSAFE_METHODS and handler is not None:
+        if method.upper() in UNSAFE_METHODS and method in view.cls.http_method_names and handler is not None:
             yield method.upper(), name, handler
 
 
 def find_unsafe_methods(view: ViewInUse) -> set[str]:
     """Return the unsafe methods that a view takes: all of them, if it is a function without ``require_POST`` or so."""
     methods = set(UNSAFE_METHODS)
-    if allowed := getattr(view.cls, "http_method_names", None):
-        methods = {method for method, _, _ in find_handlers(view) if method.lower() in allowed}
+    if getattr(view.cls, "http_method_names", None):
+        methods = {method for method, _, _ in find_handlers(view)}
     for layer in layers_of(view.callback):
         # Django's decorators keep the methods nowhere else.
         if isinstance(layer, FunctionType) and "request_method_list" in layer.__code__.co_freevars:
@@ -203,16 +209,25 @@ def _outer_dispatches(cls: Any) -> list[Any]:
 
 
 def reached_classes(cls: Any) -> Iterator[type]:
-    """Yield the classes of a view, up to the first one whose ``dispatch`` certainly calls no further one."""
-    for base in getattr(cls, "__mro__", ()):
-        yield base
+    """Yield the classes of a view, without those whose ``dispatch`` is certainly never called."""
+    classes = [*getattr(cls, "__mro__", ())]
+    while classes:
+        yield (base := classes.pop(0))
         dispatch = vars(base).get("dispatch")
-        if isinstance(dispatch, FunctionType) and not mentions(dispatch, "super"):
-            # It may name the next class itself, or leave the call to another method.
-            methods = (each for each in vars(base).values() if isinstance(each, FunctionType))
-            skips_bases = mentions(dispatch, "View") or mentions(dispatch, "APIView")
-            if skips_bases or not any(mentions(method, "dispatch") for method in methods):
-                return
+        if base is View:
+            return
+        if not isinstance(dispatch, FunctionType) or mentions(dispatch, "super"):
+            continue
+        if mentions(dispatch, "dispatch"):  # It names the next class itself.
+            classes = classes[next((n for n, each in enumerate(classes) if mentions(dispatch, each.__name__)), 0) :]
+        elif not _has_method_that_dispatches(cls):
+            return
+
+
+def _has_method_that_dispatches(cls: type) -> bool:
+    members = (member for base in cls.__mro__ for name, member in vars(base).items() if name != "dispatch")
+    # isinstance() would evaluate a lazy object.
+    return any(type(member) is FunctionType and mentions(member, "dispatch") for member in members)
 
 
 def _find_protected_dispatch(classes: Iterable[type]) -> Any:

@@ -75,7 +75,8 @@ def _choices_of(layer: Any) -> list[Any]:
         held = [*layer.args, layer.keywords]
     elif isinstance(layer, FunctionType):
         held = [*(layer.__defaults__ or ()), layer.__kwdefaults__]
-        if "super" not in layer.__code__.co_names:  # Otherwise, it has the class of the method itself.
+        # A method that calls super() has its own class there. Datadog replaces its code, but not its free variables.
+        if "super" not in layer.__code__.co_names and "__class__" not in layer.__code__.co_freevars:
             held += _read_closure(layer)
     else:
         return []  # An object may keep views for other reasons, such as a decorator that counts their requests.

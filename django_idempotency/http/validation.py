@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from inspect import getclosurevars, unwrap
-from types import FunctionType, MethodType
+from types import CodeType, FunctionType, MethodType
 from typing import Any
 
 from django.utils.decorators import method_decorator
@@ -36,6 +36,7 @@ ACCESS_CONTROL = frozenset(
         "oauth2_provider.decorators",
         "oauth2_provider.views.mixins",
         "organizations.views.mixins",
+        "rest_framework_roles.patching",
         "rolepermissions.decorators",
         "rolepermissions.mixins",
         "rules.contrib.views",
@@ -140,7 +141,13 @@ def find_inherited(classes: Iterable[type], name: str) -> Iterator[Any]:
 
 def mentions(method: Any, name: str) -> bool:
     """Return ``True`` if the code of a method has this global name or attribute, ``False`` otherwise."""
-    return any(isinstance(layer, FunctionType) and name in layer.__code__.co_names for layer in layers_of(method))
+    return any(isinstance(layer, FunctionType) and _has_name(layer.__code__, name) for layer in layers_of(method))
+
+
+def _has_name(code: CodeType, name: str) -> bool:
+    # Datadog replaces the code of a function, and keeps the original function among the constants.
+    inner = (each.__code__ if isinstance(each, FunctionType) else each for each in code.co_consts)
+    return name in code.co_names or any(_has_name(each, name) for each in inner if isinstance(each, CodeType))
 
 
 def find_access_decorator(*handlers: Any) -> str | None:

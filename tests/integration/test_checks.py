@@ -10,11 +10,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta, timezone
 from functools import cached_property, partial, wraps
 from pathlib import Path
+from types import FunctionType
 from unittest.mock import Mock
 
 import pytest
 from django.contrib import admin
 from django.contrib.admin import AdminSite
+from django.contrib.auth.decorators import login_required
 from django.contrib.auth.models import Group
 from django.core.checks import Error, Warning as CheckWarning
 from django.core.exceptions import ImproperlyConfigured
@@ -26,11 +28,12 @@ from django.http import HttpResponse
 from django.test import override_settings
 from django.urls import include, path
 from django.utils.decorators import method_decorator
+from django.utils.functional import SimpleLazyObject
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 from django.views.generic import CreateView
 from rest_framework.decorators import action, api_view, authentication_classes, permission_classes
-from rest_framework.generics import CreateAPIView
+from rest_framework.generics import CreateAPIView, GenericAPIView
 from rest_framework.permissions import (
     AllowAny,
     BasePermission,
@@ -280,6 +283,8 @@ class TestSettings:
         assert ids(model_admin.check()) == {"E017"}
         model_admin.idempotency_policy = IdempotencyPolicy(using="default")
         assert model_admin.check() == []
+        settings.DATABASE_ROUTERS = [RouteTo("other", effects=True)]
+        assert "commit them separately" in text(model_admin.check())
 
     def test_one_server_that_is_down_would_fail_all_requests(self, add_database):
         add_database("same", ATOMIC_REQUESTS=True)
@@ -616,14 +621,72 @@ def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
 
 
 def test_a_dispatch_that_never_calls_the_protected_one(of_views):
-    def with_dispatch(dispatch, base=_Protected):
-        return type("Own", (base,), {"dispatch": dispatch}).as_view()
+    def with_dispatch(dispatch, *bases):
+        return type("Own", bases, {"dispatch": dispatch}).as_view()
+
+    def calls_handler(view, request):
+        return view.post(request)
+
+    def skips_mixin(view, request):
+        return GenericAPIView.dispatch(view, request)
 
     plain = idempotent_view(scope=by_header, endpoint="plain")(type("Plain", (View,), {}))
-    for skipping in (lambda view, request: view.post(request), lambda view, *args: APIView.dispatch(view, args[0])):
-        assert ids(of_views(with_dispatch(skipping))) == {"E020"}
-        assert ids(of_views(with_dispatch(skipping, plain))) == {"E020"}
-    assert of_views(with_dispatch(lambda view, *args: _Protected.dispatch(view, args[0]))) == []
+    for bases in ((plain,), (_Protected,)):
+        assert ids(of_views(with_dispatch(calls_handler, *bases))) == {"E020"}
+    assert ids(of_views(with_dispatch(skips_mixin, _Protected, GenericAPIView))) == {"E020"}
+
+
+def test_a_dispatch_may_call_the_protected_one_in_other_ways(of_views):
+    class ByName(_Protected):
+        def dispatch(self, request):
+            return _Protected.dispatch(self, request)
+
+    class InAFunction(_Protected):
+        def dispatch(self, request):
+            return polite(lambda _: super(InAFunction, self).dispatch(request))(request)
+
+    class Helping(_Protected):
+        def go_on(self, request):
+            return super().dispatch(request)
+
+    class ByAHelper(Helping):
+        shop = SimpleLazyObject(lambda: pytest.fail("It may query a database that is not migrated yet."))
+
+        def dispatch(self, request):
+            return self.go_on(request)
+
+    assert of_views(ByName.as_view(), InAFunction.as_view(), ByAHelper.as_view()) == []
+
+
+def test_monitoring_may_have_replaced_the_code_of_a_dispatch(of_views):
+    class Traced(_Protected):
+        def dispatch(self, request):
+            return super().dispatch(request)
+
+    # As Datadog does: the new code has no names, and calls a copy of the function.
+    own = Traced.dispatch
+    original = FunctionType(own.__code__, globals(), closure=own.__closure__)
+    own.__code__ = own.__code__.replace(co_names=("_",) * len(own.__code__.co_names), co_consts=(original,))
+    assert of_views(Traced.as_view()) == []
+
+
+def test_a_view_that_protects_nothing_has_no_faults(of_views):
+    class ReadOnly(_Protected):
+        http_method_names = ("get",)
+
+        @transaction.atomic
+        def dispatch(self, request):
+            return self.get(request)
+
+    predicts = idempotent_view(scope=by_header, endpoint="predict")(type("Predict", (View,), {"model": {}}))
+    assert of_views(ReadOnly.as_view(), predicts.as_view()) == []
+
+
+def test_access_control_that_a_package_adds_to_a_handler_later(of_views):
+    cls = type("Patched", (_Protected,), {})
+    view = cls.as_view()
+    cls.post = method_decorator(login_required)(_Protected.post)  # as rest-framework-roles does with its own
+    assert ids(of_views(view)) == {"E018"}
 
 
 class TestAtomicBlocks:
