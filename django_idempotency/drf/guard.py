@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import Error as DatabaseFailure
-from django.http import Http404, HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils import functional
 from rest_framework import exceptions
@@ -42,7 +42,7 @@ Handler = Callable[..., HttpResponseBase]
 logger = logging.getLogger("django_idempotency")
 
 _PROPERTIES = (property, cached_property, functional.cached_property)
-_DENIALS = (Http404, PermissionDenied, exceptions.NotFound, exceptions.PermissionDenied)
+_DENIALS = (PermissionDenied, exceptions.PermissionDenied)  # Not Http404: the first request may have deleted the row.
 
 
 class Guard:

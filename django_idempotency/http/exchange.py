@@ -286,7 +286,7 @@ class Exchange:
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
             if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
-                self._session.leave()  # With SESSION_SAVE_EVERY_REQUEST, Django would fail to read it, and send 500.
+                self._session.leave_in_outage()
             self._report_unprotected()
 
     def _roll_back(self, error: BaseException) -> None:

@@ -97,6 +97,11 @@ class SessionKeeper:
             vars(session).pop("_session_cache", None)  # Django has no public way to read it again.
             _prevent_saving(session)
 
+    def leave_in_outage(self) -> None:
+        """With SESSION_SAVE_EVERY_REQUEST, SessionMiddleware would fail to read the session, and send 500."""
+        if isinstance(self._session, SessionBase) and not self._session.modified:
+            _prevent_saving(self._session)
+
     def leave_if_undone(self) -> None:
         """Do not save a session that began in front of the view, and was rolled back with the whole request.
 

@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 
 import pytest
+from django.contrib.auth import SESSION_KEY
 from django.db import OperationalError, close_old_connections, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
@@ -107,6 +108,18 @@ class TestOutOfReach:
         with monkeypatch.context() as patched:
             patched.setitem(connection.settings_dict, "PORT", "1")
             assert_unavailable(site.send())
+
+    @postgres_only
+    def test_a_middleware_may_read_the_session_after_the_view(self, site, monkeypatch, settings):
+        def handle(call):
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+        site.add(viewset(handle, {}))
+        with monkeypatch.context() as patched:
+            response = site.send()
+            assert (response.status_code, SESSION_KEY in response.wsgi_request.session) == (503, True)
 
     @postgres_only
     def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site, monkeypatch):
