@@ -96,8 +96,6 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     def sweep(report: SweepReport) -> None:
         if stop.asked:
             return
-        if options["forever"]:
-            drop_if_broken(connections[report.database])  # It may be older than CONN_MAX_AGE.
         for swept in sweeping.sweep(report.database, limit=options["limit"]):
             report.outcomes[swept.outcome] += 1
             reason = f": {swept.reason}" if swept.reason else ""
@@ -106,7 +104,10 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
             if stop.asked or time.monotonic() >= deadline:
                 return
 
-    return reports.report_each(options, SweepReport, sweep)
+    found = reports.report_each(options, SweepReport, sweep)
+    for report in found if options["forever"] else ():
+        drop_if_broken(connections[report.database])  # also if it is older than CONN_MAX_AGE, as after a request
+    return found
 
 
 def _preview(output: Output, options: Options) -> None:
