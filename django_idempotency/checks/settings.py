@@ -45,7 +45,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
     # Imported only here: without PostgreSQL, its driver may not be installed.
     if vendor == "postgresql" and not import_string("django.db.backends.postgresql.psycopg_any.is_psycopg3"):
         yield found("E003", f"{alias!r} is reached through psycopg2.", 'Install psycopg 3, such as "psycopg[binary]".')
-    if vendor in ("mysql", "sqlite") and entry["TIME_ZONE"] not in (None, "UTC"):
+    if vendor in ("mysql", "sqlite") and entry["TIME_ZONE"] not in (None, "UTC", "Etc/UTC"):
         yield found(
             "E009",
             f"Times on {alias!r} are kept in {entry['TIME_ZONE']}, and leases and retention are measured in UTC.",
@@ -105,7 +105,9 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
     with suppress(ImproperlyConfigured, LookupError):  # Other checks report these.
         follows_key = any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
         of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
-        if of_keys != of_rows and (follows_key or None not in (of_keys, of_rows)):
+        # An admin that names its database may also save there by itself, without a router.
+        are_apart = policy.using is None and None not in (of_keys, of_rows)
+        if of_keys != of_rows and (follows_key or are_apart):
             harm = "change another row with the same id there" if follows_key else "commit them separately"
             yield found(
                 "E017",

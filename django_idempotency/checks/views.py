@@ -1,4 +1,4 @@
-"""Checks of the views in the URLconf. No view is called, and only certain mistakes are reported."""
+"""Checks of the views in the URLconf. No view is called, and only certain mistakes are errors."""
 
 from __future__ import annotations
 
@@ -26,15 +26,16 @@ _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 
 
 def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+    drf = drf_inspection()
     for view in views:
-        if view.has_unreached_protection:
+        if view.has_unreached_protection or (drf and drf.has_unreached_mixin(view)):
             yield found(
-                "E020",
-                "It has idempotent_view on a dispatch() that is never called, which has no effect.",
-                "Put the protected class before View among the base classes, and call super() in each dispatch().",
+                "W019",
+                "Its protected dispatch() seems never to be called. Each retry runs again then.",
+                "Put the protected class before View among the base classes, and call super() in each dispatch(). If "
+                "requests reach the protection in another way, silence this check.",
                 view.name,
             )
-    drf = drf_inspection()
     if drf is not None:
         faults = {fault for view in views for fault in drf.find_faults(view)}
         for fault in sorted(faults, key=str):

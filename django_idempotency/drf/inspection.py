@@ -29,7 +29,6 @@ class Fault:
 
 _NEEDS_MIXIN = "Let {view} inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."
-_CALL_SUPER = "Call super().dispatch() in each dispatch() of the view and of its base classes."
 _ABOVE_API_VIEW = "Put @idempotent above @api_view."
 _FOR_PLAIN_VIEWS = "Use idempotent_view from django_idempotency.http: this is not a REST framework view."
 _FOR_API_VIEWS = (
@@ -48,8 +47,6 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
     if plain.find_protections(view):
         yield Fault(view.name, "is decorated with idempotent_view", _FOR_API_VIEWS)
     protected = issubclass(cls, IdempotencyMixin)
-    if protected and IdempotencyMixin not in reached_classes(cls) and _find_declared(view):
-        yield Fault(view.name, "has IdempotencyMixin behind a dispatch() without super()", _CALL_SUPER)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
             hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN.format(view=cls.__name__)
@@ -63,6 +60,12 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by the mixin: one for all handlers that share a policy."""
     return _find_declared(view) if _is_api_view(view.cls) and IdempotencyMixin in reached_classes(view.cls) else []
+
+
+def has_unreached_mixin(view: ViewInUse) -> bool:
+    """Return ``True`` if a ``dispatch`` in front of the mixin seems to skip it, ``False`` otherwise."""
+    has_mixin = _is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
+    return has_mixin and IdempotencyMixin not in reached_classes(view.cls) and bool(_find_declared(view))
 
 
 def _find_declared(view: ViewInUse) -> list[Protection]:

@@ -45,7 +45,7 @@ class ViewInUse:
 
     @property
     def has_unreached_protection(self) -> bool:
-        """``True`` if its only protection is in a ``dispatch`` that is never called, ``False`` otherwise."""
+        """``True`` if its only protection is in a ``dispatch`` that seems to be skipped, ``False`` otherwise."""
         return not find_protections(self) and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
 
     @property
@@ -209,7 +209,7 @@ def _outer_dispatches(cls: Any) -> list[Any]:
 
 
 def reached_classes(cls: Any) -> Iterator[type]:
-    """Yield the classes of a view, without those whose ``dispatch`` is certainly never called."""
+    """Yield the classes of a view, without those whose ``dispatch`` seems never to be called."""
     classes = [*getattr(cls, "__mro__", ())]
     while classes:
         yield (base := classes.pop(0))

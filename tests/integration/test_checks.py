@@ -284,6 +284,8 @@ class TestSettings:
         model_admin.idempotency_policy = IdempotencyPolicy(using="default")
         assert model_admin.check() == []
         settings.DATABASE_ROUTERS = [RouteTo("other", effects=True)]
+        assert model_admin.check() == [], "it may save there by itself"
+        settings.IDEMPOTENCY, model_admin.idempotency_policy = {"USING": "default"}, IdempotencyPolicy()
         assert "commit them separately" in text(model_admin.check())
 
     def test_one_server_that_is_down_would_fail_all_requests(self, add_database):
@@ -616,7 +618,7 @@ def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
         def dispatch(self, request):
             return super().dispatch(request)
 
-    assert ids(of_views(type("Late", (View, Once), {}).as_view())) == {"E020"}
+    assert ids(of_views(type("Late", (View, Once), {}).as_view())) == {"W019"}
     assert of_views(type("Early", (Once, View), {}).as_view()) == []
 
 
@@ -632,8 +634,8 @@ def test_a_dispatch_that_never_calls_the_protected_one(of_views):
 
     plain = idempotent_view(scope=by_header, endpoint="plain")(type("Plain", (View,), {}))
     for bases in ((plain,), (_Protected,)):
-        assert ids(of_views(with_dispatch(calls_handler, *bases))) == {"E020"}
-    assert ids(of_views(with_dispatch(skips_mixin, _Protected, GenericAPIView))) == {"E020"}
+        assert ids(of_views(with_dispatch(calls_handler, *bases))) == {"W019"}
+    assert ids(of_views(with_dispatch(skips_mixin, _Protected, GenericAPIView))) == {"W019"}
 
 
 def test_a_dispatch_may_call_the_protected_one_in_other_ways(of_views):
