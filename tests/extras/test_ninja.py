@@ -37,7 +37,7 @@ from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.scenarios.table import TABLE, answers
 from tests.scenarios.test_bodies import send_slowly_as_stranger
-from tests.scenarios.test_leftovers import frees_variables
+from tests.scenarios.test_leftovers import find_keepers_of_an_exception
 from tests.scenarios.test_table import Run, possible
 from tests.support.calls import call
 from tests.support.crowds import Crowd
@@ -610,5 +610,5 @@ def test_a_decorator_around_the_urls_may_be_an_object(site, in_atomic_requests):
     assert_replays(site.send(), first)
 
 
-def test_an_exception_does_not_keep_the_variables_of_its_function(site):
-    assert frees_variables(site, operation)
+def test_the_exception_of_a_function_is_not_kept(site):
+    assert find_keepers_of_an_exception(site, operation) == []

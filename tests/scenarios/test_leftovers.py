@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import gc
-import weakref
 from contextlib import suppress
 
 import pytest
 from django.db import connection, transaction
 from django.http import Http404
-from rest_framework.exceptions import NotFound
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import OutcomeUnknown
@@ -24,27 +22,24 @@ pytestmark = pytest.mark.usefixtures("committed")
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL keeps cursors")
 
 
-def frees_variables(site, way):
-    """Whether the variables of a view that has raised are gone with its request, without the garbage collector."""
-    variables = []
+def find_keepers_of_an_exception(site, way):
+    """Return the objects of the package that still have the exception of a view after its request."""
+    error = Http404()
 
     def handle(call):
-        unread = Transfer.objects.iterator()
-        variables.append(weakref.ref(unread))
-        raise NotFound
+        raise error
 
     site.add(way(handle, {"required": False}))
-    gc.disable()
-    try:
-        assert site.send(None).status_code == 404
-        return variables[0]() is None
-    finally:
-        gc.enable()
+    assert site.send(None).status_code == 404
+    # Not by a weak reference: in some releases, other libraries keep the frames of each view in a cycle.
+    keepers = gc.get_referrers(error)
+    keepers += gc.get_referrers(*(each for each in keepers if type(each) is dict))
+    return [each for each in keepers if type(each).__module__.startswith("django_idempotency.")]
 
 
-def test_an_exception_does_not_keep_the_variables_of_its_view(site):
-    """With ATOMIC_REQUESTS, an iterator among them would close its cursor in the transaction of another request."""
-    assert frees_variables(site, viewset)
+def test_the_exception_of_a_view_is_not_kept(site):
+    """It keeps the variables of the view. An iterator among them would close its cursor in another request."""
+    assert find_keepers_of_an_exception(site, viewset) == []
 
 
 @postgres_only
@@ -94,6 +89,7 @@ def test_an_operation_that_is_held_closes_the_cursors_between_its_steps():
         next(unread[0])
         op.call("bank", lambda key: 1 / 0)
 
+    connection.close()  # with the cursors of earlier tests
     effect()
     with pytest.raises(OutcomeUnknown):
         pay(order=7)
