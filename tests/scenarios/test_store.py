@@ -65,6 +65,14 @@ def away(monkeypatch, settings):
     del connections["away"]
 
 
+@contextmanager
+def database_down():
+    connection.close()
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setitem(connection.settings_dict, "PORT", "1")
+        yield
+
+
 class TestOutOfReach:
     def test_nothing_answers(self, site, away, mode):
         handler = Handling(answers())
@@ -83,13 +91,11 @@ class TestOutOfReach:
 
     @postgres_only
     @every_framework
-    def test_while_it_is_asked_who_calls(self, site, monkeypatch, way, caplog):
+    def test_while_it_is_asked_who_calls(self, site, way, caplog):
         handler = Handling(answers())
         site.add(way(handler, {}))
         site.client("ann")
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send())
             assert "Connection refused" in caplog.text
             assert site.send(method="GET").status_code == 500, "which the project's own error is"
@@ -98,15 +104,13 @@ class TestOutOfReach:
 
     @postgres_only
     @pytest.mark.parametrize("catches_all", [True, False], ids=["by an exception handler", "by saving each session"])
-    def test_the_project_does_not_make_500_of_it(self, site, monkeypatch, settings, catches_all):
+    def test_the_project_does_not_make_500_of_it(self, site, settings, catches_all):
         own = {"get_exception_handler": lambda view: lambda *_: Response(status=500)} if catches_all else {}
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         settings.SESSION_SAVE_EVERY_REQUEST = not catches_all
         site.add(viewset(Handling(answers()), {}, **own))
         site.client("ann")
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send())
 
     @postgres_only
@@ -122,44 +126,36 @@ class TestOutOfReach:
             assert (response.status_code, SESSION_KEY in response.wsgi_request.session) == (503, True)
 
     @postgres_only
-    def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site, monkeypatch):
+    def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site):
         site.add(idempotent_view(endpoint="pay", scope=lambda request: "partner")(lambda request: HttpResponse()))
         site.client("ann")
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send())
 
     @postgres_only
-    def test_it_is_counted_while_the_caller_is_authenticated(self, site, monkeypatch, heard):
+    def test_it_is_counted_while_the_caller_is_authenticated(self, site, heard):
         site.add(viewset(Handling(answers()), {"endpoint": "pay"}))
         site.client("ann")
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send())
         assert [(each["outcome"].value, each["endpoint"]) for each in heard.all] == [("unavailable", "pay:create:POST")]
 
     @postgres_only
-    def test_while_the_database_of_a_tenant_is_looked_up(self, site, monkeypatch):
+    def test_while_the_database_of_a_tenant_is_looked_up(self, site):
         site.add(anonymous(Handling(answers()), using=lambda scope: "other" if rows() else "default"))
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send(user=None))
             with pytest.raises(StoreUnavailable):
                 once(key="{order}", name="tests.of_a_tenant", using=lambda scope: rows())(lambda order: None)(7)
 
     @postgres_only
-    def test_while_the_policy_depends_on_who_calls(self, site, monkeypatch):
+    def test_while_the_policy_depends_on_who_calls(self, site):
         def policy(view):
             return IdempotencyPolicy(required=view.request.user.is_staff)
 
         site.add(viewset(Handling(answers()), {}, get_idempotency_policy=policy))
         site.client("ann")
-        connection.close()
-        with monkeypatch.context() as patched:
-            patched.setitem(connection.settings_dict, "PORT", "1")
+        with database_down():
             assert_unavailable(site.send())
 
     @postgres_only  # closing it ends a database in memory
