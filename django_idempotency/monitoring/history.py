@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -104,13 +105,23 @@ def last_sweep(alias: str) -> timedelta | None:
     # A machine whose clock was ahead may have counted some in the future. They would hide that nobody sweeps.
     sweeps = _counts().filter(outcome=RequestOutcome.SWEEP.value, endpoint=alias, minute__lte=Now())
     since = span(Now(), Max("minute"))
-    try:
+    with reading_counts(alias):
         ago: timedelta | None = sweeps.aggregate(ago=since)["ago"]
+    return ago
+
+
+@contextmanager
+def reading_counts(alias: str) -> Iterator[None]:
+    """Read counts about ``alias`` in this block.
+
+    :raises CountsUnavailable: they are on another database, which does not answer.
+    """
+    try:
+        yield
     except DatabaseFailure as error:
         if alias == current().DATABASES[0]:
             raise
         raise CountsUnavailable from error
-    return ago
 
 
 def _counts() -> QuerySet[OutcomeCount]:

@@ -30,8 +30,16 @@ def test_a_server_that_is_down_is_named_and_the_way_to_the_others(superuser, lab
         assert superuser.get(page).status_code < 400
 
 
+def test_a_dashboard_names_the_server_of_the_counts_if_only_that_is_down(superuser, lab, settings):
+    down = lab.session(PORT="1")
+    settings.IDEMPOTENCY = {"DATABASES": (down, "default")}
+    response = superuser.get(f"{LIST}dashboard/", {"db": "default"})
+    assert response.status_code == 200
+    assert f"The counts are on the database {down}, which does not answer." in response.content.decode()
+
+
 @pytest.mark.full
-def test_so_is_one_that_was_never_migrated(superuser, lab, settings):
+def test_a_server_that_was_never_migrated_is_named(superuser, lab, settings):
     settings.IDEMPOTENCY = {"DATABASES": ("default", lab.session(NAME="postgres"))}
     assert superuser.get(LIST, {"db": lab.aliases[-1]}).status_code == 503
 

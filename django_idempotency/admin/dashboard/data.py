@@ -17,7 +17,7 @@ from ...checks.ids import short_id
 from ...conf import current
 from ...core.states import State
 from ...models import IdempotencyKey, OldestInFlight, OutcomeCount
-from ...monitoring.history import as_stored, endpoint_of_scope
+from ...monitoring.history import as_stored, endpoint_of_scope, reading_counts
 from ...retention.partitions import list_partitions
 from ...retention.removal import trusted_now
 from ...retention.rules import PlannedAction, plan_actions
@@ -49,6 +49,8 @@ def count_requests(alias: str, shown: Range, now: datetime) -> list[Series]:
     """Return the requests of each endpoint within a range that ends now.
 
     The first database counts the requests of all. Without the setting COUNTS, there are none.
+
+    :raises CountsUnavailable: the first database is another one, and does not answer.
     """
     if not current().COUNTS:
         return []
@@ -59,11 +61,9 @@ def count_requests(alias: str, shown: Range, now: datetime) -> list[Series]:
         OutcomeCount.objects.using(current().DATABASES[0]).filter(minute__gte=since, outcome__in=ANSWERED).order_by()
     )
     readings = OldestInFlight.objects.using(alias).filter(minute__gte=since).order_by()
-    return build_series(
-        shown.bars,
-        counts.values_list(bar, "endpoint", "outcome").annotate(Sum("n")),
-        readings.values_list(bar, "endpoint").annotate(Max("seconds")),
-    )
+    with reading_counts(alias):
+        sums = list(counts.values_list(bar, "endpoint", "outcome").annotate(Sum("n")))
+    return build_series(shown.bars, sums, readings.values_list(bar, "endpoint").annotate(Max("seconds")))
 
 
 def sample_storage(alias: str) -> list[tuple[str, int]] | None:

@@ -116,7 +116,10 @@ def _describe_requests(
 ) -> dict[str, Any]:
     """Return the charts of the time and the endpoint that the query string names."""
     shown, now = RANGES.get(request.GET.get("range", ""), DEFAULT), datetime.now(timezones.utc)
-    found = data.count_requests(alias, shown, now)
+    try:
+        found = data.count_requests(alias, shown, now)
+    except history.CountsUnavailable:
+        return {"range_title": shown.title, "silent": current().DATABASES[0]}
     chosen = [each for each in found if each.endpoint == request.GET.get("endpoint")]
     in_flight = {each.endpoint: each for each in claims}
     begins = [
