@@ -20,6 +20,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import APIClient, AsyncClient, Client, RetrySafety
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Charge, Transfer
+from tests.support.laboratory import LaboratoryFile
 from tests.support.outside import takes_keys
 
 pytest_plugins = ["django_idempotency.testing.fixtures"]
@@ -193,6 +194,20 @@ def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):
     assert "a worker that is killed at before_claim: no response" in message
     assert "Another payment is under way." in message
     assert "a lock needs a time limit" in message
+
+
+@pytest.mark.full
+def test_killed_workers_of_a_view_whose_keys_are_in_another_database(any_alias, check, sqlite_file, settings):
+    made = LaboratoryFile(sqlite_file)
+    alias = made.session()
+    try:
+        settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
+        view = idempotent_view(using=alias, mode=IdempotencyMode.LEASED)(pay_nothing)
+        sealed = IdempotencyKey.objects.using(alias).filter(state="sealed")
+        assert any("killed" in each for each in check(view, effects=sealed.count, kill=True).tried)
+    finally:
+        IdempotencyKey.objects.using(alias).delete()
+        made.close()
 
 
 def test_killed_workers_of_a_view_without_protection(fault_of):
