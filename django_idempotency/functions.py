@@ -252,7 +252,7 @@ def _claim_and_act(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[
 
 
 def _replay(response: RecordedResponse, policy: ResolvedPolicy) -> Answer:
-    body = policy.original_body(response.body)
+    body = policy.unpack(response).body
     if body is None:
         raise ResponseNotStored(response.status)
     return Answer(response.status, json.loads(body) if body else None, replayed=True)

@@ -12,6 +12,7 @@ from django.utils.html import format_html_join
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, ngettext
 
+from ..core.headers import is_header_name
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
@@ -91,7 +92,7 @@ class SingleKeyPages(DecisionPages):
 
     @admin.display(description=gettext_lazy("response headers"))
     def header_names(self, key: IdempotencyKey) -> str:
-        return ", ".join(name for name, _value in key.response_headers or ())
+        return ", ".join(name for name, _value in key.response_headers or () if is_header_name(name))
 
     @admin.display(description=gettext_lazy("fingerprint"))
     def fingerprint_hex(self, key: IdempotencyKey) -> str:

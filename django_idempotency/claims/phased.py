@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import threading
-from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -140,8 +139,7 @@ class PhasedClaim(CommittedClaim):
                     raise TransactionConflict from error  # That is how a session ends at a COMMIT behind PgBouncer.
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
-            body = self.policy.original_body(record.response.body)
-            self.sealed = replace(record.response, body=body)
+            self.sealed = self.policy.unpack(record.response)
         else:
             cause = self.doubt or error or UnfinishedOperation()
             traceback = None if isinstance(error, IdempotencyError) else error

@@ -22,6 +22,10 @@ NEVER_REPLAYED = frozenset(
 NEVER_REPLAYED_PREFIXES = ("access-control-", "ratelimit", "x-ratelimit", "x-rate-limit")
 
 
+PACKED = (":packed", "true")
+"""Among the headers of a record, this notes that a codec has packed its body."""
+
+
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None
 

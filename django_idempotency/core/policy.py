@@ -11,8 +11,9 @@ from functools import cached_property
 from typing import Any
 
 from .fingerprint import FingerprintRules
+from .headers import PACKED
 from .outcome_rules import OutcomeRules
-from .states import IdempotencyMode
+from .states import IdempotencyMode, RecordedResponse
 
 logger = logging.getLogger("django_idempotency")
 
@@ -175,23 +176,31 @@ class ResolvedPolicy:
     refuse_late: bool
     trust_uuid7: bool
 
-    def stored_body(self, body: bytes) -> bytes | None:
-        """Return the bytes to store for a response body. None if it is larger than ``max_response_bytes``."""
-        if len(body) > self.max_response_bytes:
-            return None
-        return body if self.body_codec is None else _bytes(self.body_codec.pack(body), "pack")
+    def pack(self, response: RecordedResponse) -> RecordedResponse:
+        """Return the response as it is stored. It has no body if that is larger than ``max_response_bytes``."""
+        if response.body is None or len(response.body) > self.max_response_bytes:
+            return replace(response, body=None)
+        if self.body_codec is None:
+            return response
+        packed = _bytes(self.body_codec.pack(response.body), "pack")
+        # A codec that changes nothing yet can be deployed first, beside workers that have none.
+        return (
+            response if packed == response.body else replace(response, headers=(*response.headers, PACKED), body=packed)
+        )
 
-    def original_body(self, stored: bytes | None) -> bytes | None:
-        """Return the body that :meth:`stored_body` has packed. None if it cannot be unpacked any more."""
-        if stored is None or self.body_codec is None:
+    def unpack(self, stored: RecordedResponse) -> RecordedResponse:
+        """Return the response that :meth:`pack` has got. It has no body if that cannot be unpacked any more."""
+        if stored.body is None or PACKED not in stored.headers:
             return stored
+        # The effect stands, so the client must not get an error that invites a retry.
+        if self.body_codec is None:
+            logger.error("A recorded body is packed, and the policy has no body_codec to unpack it.")
+            return replace(stored, body=None)
         try:
-            return _bytes(self.body_codec.unpack(stored), "unpack")
-        except Exception:
-            # The codec may have lost its keys. The effect stands, so the client must not get an error that invites a
-            # retry.
+            return replace(stored, body=_bytes(self.body_codec.unpack(stored.body), "unpack"))
+        except Exception:  # The codec may have lost its keys.
             logger.exception("A recorded body could not be unpacked.")
-            return None
+            return replace(stored, body=None)
 
 
 def _bytes(body: object, of: str) -> bytes:

@@ -48,6 +48,7 @@ class RecordedResponse:
     """The response that a retry receives.
 
     :param headers: pairs of name and value, in their order. A name can occur more than once.
+        A name that begins with a colon, as that of no header does, is a note for the replay, and is not sent.
     :param body: None if it was not stored, for example because it is larger than ``max_response_bytes``.
     """
 

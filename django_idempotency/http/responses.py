@@ -11,7 +11,6 @@ import logging
 import re
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
 from io import BytesIO
 from itertools import chain
 from typing import Any, cast
@@ -20,12 +19,19 @@ from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOpera
 from django.db import Error as DatabaseFailure
 from django.forms import BaseForm, BaseFormSet
 from django.forms.utils import ErrorList
-from django.http import Http404, HttpRequest, HttpResponse
+from django.http import (
+    Http404,
+    HttpRequest,
+    HttpResponse,
+    HttpResponsePermanentRedirect,
+    HttpResponseRedirect,
+    JsonResponse,
+)
 from django.http.response import HttpResponseBase, HttpResponseRedirectBase
 from django.utils.cache import patch_vary_headers
 
 from ..core.errors import ResponseNotStored
-from ..core.headers import may_be_replayed
+from ..core.headers import is_header_name, may_be_replayed
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..storage.errors import transient_cause
@@ -41,6 +47,10 @@ _BODY_HEADERS = frozenset({"content-type", "content-encoding"})
 _RESULT_HEADERS = ("Location", "Content-Location", "ETag", "Last-Modified", "Link")
 """These describe the result of an operation. If the view sets them, they are not recorded, so they are not sent."""
 
+_CLASS = ":class"
+_CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, HttpResponsePermanentRedirect)}
+"""A middleware may change each response of such a class. So a record notes the class, and its replay has it too."""
+
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
 _LARGEST_UNPACKED = 16 * 1024 * 1024
@@ -53,8 +63,8 @@ def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedRespo
     """Return what a retry will receive. A stream is read up to the limit of the policy, and can still be sent."""
     limit = policy.max_response_bytes
     body = _read_stream(response, limit) if response.streaming else cast("HttpResponse", response).content
-    stored = None if body is None else policy.stored_body(body)
-    return RecordedResponse(response.status_code, _select_headers(response, policy), stored)
+    notes = [(_CLASS, name) for name, cls in _CLASSES.items() if isinstance(response, cls)]
+    return policy.pack(RecordedResponse(response.status_code, (*_select_headers(response, policy), *notes), body))
 
 
 def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
@@ -62,7 +72,7 @@ def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequ
 
     :raises ResponseNotStored: the body was not recorded, or cannot be unpacked any more.
     """
-    response = build_response(replace(recorded, body=policy.original_body(recorded.body)), request)
+    response = build_response(policy.unpack(recorded), request)
     response[REPLAYED] = "true"
     return response
 
@@ -74,16 +84,31 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
     """
     if original.body is None:
         raise ResponseNotStored(original.status, [each for each in original.headers if each[0].lower() == "location"])
-    response = HttpResponse(original.body, status=original.status)
+    cls = _CLASSES.get(dict(original.headers).get(_CLASS, ""), HttpResponse)
+    response = _make(cls, original.body, original.status)
     del response["Content-Type"]
     for name, value in original.headers:
-        response[name] = value
+        if is_header_name(name):
+            response[name] = value
     _set_url(response)
     if response.get("Content-Encoding") == "gzip" and not _ACCEPTS_GZIP.search(
         request.headers.get("Accept-Encoding", "")
     ):
         _decompress(response)
     return response
+
+
+def _make(cls: type[HttpResponse], body: bytes, status: int) -> HttpResponse:
+    """Return a response of this class. Its own constructor would make the body of data, or of a URL."""
+    response = cls.__new__(cls)
+    HttpResponse.__init__(response, body, status=status)
+    return response
+
+
+def _convert(response: HttpResponse, cls: type[HttpResponse]) -> HttpResponse:
+    converted = _make(cls, response.content, response.status_code)
+    converted.headers, converted.cookies = response.headers, response.cookies
+    return converted
 
 
 def _set_url(response: Any) -> None:
@@ -141,6 +166,8 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
         else:
             replaced[name] = value
     _set_url(replaced)
+    if type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
+        return _convert(replaced, type(new))
     return _update_data(replaced) if hasattr(replaced, "data") else replaced
 
 
@@ -157,9 +184,7 @@ def _update_data(response: Any) -> HttpResponse:
     try:
         response.data = parse_data(response)
     except (ValueError, RecursionError):
-        plain = HttpResponse(response.content, status=response.status_code)
-        plain.headers, plain.cookies = response.headers, response.cookies
-        return plain
+        return _convert(response, HttpResponse)
     return cast("HttpResponse", response)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -48,7 +48,7 @@ def as_response(status: int, data: Any, headers: Sequence[tuple[str, str]] = ())
 def pack_response(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
     """Return the response with its body as ``policy`` stores it."""
     try:
-        return replace(response, body=policy.stored_body(response.body or b""))
+        return policy.pack(response)
     except Exception as error:  # noqa: BLE001 - that of the codec, raised again
         raise without_arguments(error) from None
 

@@ -256,7 +256,7 @@ def test_a_result_that_cannot_be_unpacked_any_more_is_not_made_again():
     def lose(stored):
         raise LookupError("There is no such key.")
 
-    @once(key="{order}", name="tests.packed", body_codec=BodyCodec(pack=bytes, unpack=lose))
+    @once(key="{order}", name="tests.packed", body_codec=BodyCodec(pack=lambda body: body[::-1], unpack=lose))
     def charge(order):
         effect()
 

@@ -13,6 +13,7 @@ from django.db import IntegrityError, connection
 from django.http import (
     FileResponse,
     HttpResponse,
+    HttpResponsePermanentRedirect,
     HttpResponseRedirect,
     JsonResponse,
     StreamingHttpResponse,
@@ -222,7 +223,7 @@ class TestCodecs:
             raise ValueError(f"no key for {stored!r}")
 
         handler = Handling(answers())
-        site.add(function(handler, {"body_codec": BodyCodec(bytes, lost)}))
+        site.add(function(handler, {"body_codec": BodyCodec(zlib.compress, lost)}))
         site.send()
         assert problem(site.send()) == "response-not-stored"
         assert handler.entered == 1
@@ -243,7 +244,7 @@ class TestCodecs:
 
     def test_what_is_not_unpacked_into_bytes_is_not_sent(self, site):
         handler = Handling(answers())
-        site.add(function(handler, {"body_codec": BodyCodec(bytes, lambda stored: "text")}))
+        site.add(function(handler, {"body_codec": BodyCodec(zlib.compress, lambda stored: "text")}))
         site.send()
         assert problem(site.send()) == "response-not-stored"
         assert handler.entered == 1
@@ -400,3 +401,14 @@ class TestReferences:
         site.send()
         (record,) = IdempotencyKey.objects.all()
         assert refused.json()["instance"] == f"urn:uuid:{record.pk}"
+
+
+@every_framework
+def test_a_replay_has_the_class_that_a_middleware_may_look_for(site, way, case):
+    makers = (JsonResponse, HttpResponseRedirect, HttpResponsePermanentRedirect, HttpResponse)
+    for cls, content in zip(makers, ({}, "/paid/", "/paid/", "{}"), strict=True):
+        with case(cls.__name__):
+            site.add(way(Handling(lambda call, cls=cls, content=content: cls(content)), {}))
+            first, again = site.send(), site.send()
+            assert_replays(again, first)
+            assert type(again) is cls

@@ -309,6 +309,18 @@ def test_a_codec_decides_what_is_stored_and_its_inverse_what_is_sent():
     assert again(HttpResponse(b"secret"), body_codec=codec).content == b"secret"
 
 
+def test_workers_with_and_without_a_codec_never_send_packed_bytes(caplog):
+    """They run side by side during a deployment."""
+    without, prepared, packing = (
+        policy(body_codec=each) for each in (None, BodyCodec(bytes, rotate), BodyCodec(rotate, rotate))
+    )
+    for sealing, replaying in ((without, packing), (prepared, without), (packing, prepared)):
+        assert replay(capture(HttpResponse(b"secret"), sealing), replaying, asking()).content == b"secret"
+    with pytest.raises(ResponseNotStored):
+        replay(capture(HttpResponse(b"secret"), packing), without, asking())
+    assert "has no body_codec" in caplog.text
+
+
 def test_a_codec_is_not_asked_about_a_body_that_is_not_kept():
     def never(body):
         raise AssertionError
