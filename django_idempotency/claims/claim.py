@@ -29,6 +29,7 @@ from ..storage import Store
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import is_cut_short, is_lost, sqlstate, transient_cause
 from ..storage.leftovers import Leftovers
+from ..storage.resets import Resets
 from ..storage.transactions import within_test_case
 from .transactions import RequestTransactions
 
@@ -104,6 +105,7 @@ class Claim:
         self._arrival: RequestOutcome | None = None
         self._outer: Claim | None = None
         self.leftovers = Leftovers()
+        self.resets = Resets()
 
     # Each mode defines these.
 
@@ -199,6 +201,7 @@ class Claim:
         raised = None
         try:
             self.leftovers.is_ending = True
+            self.resets.stop_watching()
             yield
         except BaseException as error:
             self.roll_back()  # A time limit may have interrupted this.
@@ -212,6 +215,8 @@ class Claim:
         finally:
             current_claim.set(self._outer)
             self.leftovers.stop_watching(has_failed=bool(self.ended or raised))
+            if self.ended or raised:
+                self.resets.repeat()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:

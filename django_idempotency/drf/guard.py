@@ -164,6 +164,7 @@ class Guard:
             raise
         finally:
             self._is_running = False
+            self._exchange.keep_resets()
 
     def _abandon(self, error: IdempotencyError) -> IdempotencyError:
         """Roll back, and return the error to send."""
@@ -216,6 +217,18 @@ class Guard:
         response = self._view.get_idempotency_error_response(error)
         render_refusal(response, self._view)
         return response
+
+
+def require_guard(view: IdempotencyMixin, request: Request) -> None:
+    """:raises ImproperlyConfigured: the request has a key, and would run without a guard."""
+    if "handle_exception" in vars(view) or not has_key(request):  # A guard replaces this method.
+        return
+    method = (request.method or "").lower()
+    if find_policy(view, method, getattr(view, method, None), request) is not None:
+        raise ImproperlyConfigured(
+            f"The dispatch() of {type(view).__qualname__} skips that of IdempotencyMixin, so nothing would protect the "
+            "request from a retry. Call super().dispatch(), or move this dispatch() to a base class after the mixin."
+        )
 
 
 class _GuardedHandler(partial[HttpResponseBase]):

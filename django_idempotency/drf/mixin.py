@@ -24,7 +24,7 @@ from ..http.problems import problem_response
 from ..http.requests import has_key, read_content, read_key
 from ..http.validation import ASYNC_REST, find_access_decorator
 from ..scopes import by_user, caller_of
-from .guard import Guard
+from .guard import Guard, require_guard
 from .policies import actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
 
@@ -63,6 +63,10 @@ class IdempotencyMixin(_Base):
         if in_header or elsewhere or _overrides(self, "get_idempotency_policy"):
             keep_readable(request)
         return Guard(self, request, key_elsewhere=elsewhere).call(super().dispatch, args, kwargs)
+
+    def initial(self, request: Request, *args: Any, **kwargs: Any) -> None:
+        super().initial(request, *args, **kwargs)
+        require_guard(self, request)
 
     # A project can override the following methods. They are called in this order.
 

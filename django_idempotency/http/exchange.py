@@ -221,6 +221,11 @@ class Exchange:
             self._claim.leftovers.close_generators(error)
             self._claim.undo()
 
+    def keep_resets(self) -> None:
+        """Call this after the handler, if more code of the project runs before ``finish``."""
+        if self._claim is not None:
+            self._claim.resets.watch(self._transactions.connections)
+
     def finish(
         self,
         response: HttpResponseBase,

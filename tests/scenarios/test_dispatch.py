@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
-from django.db import IntegrityError, transaction
+from django.db import IntegrityError, connection, transaction
 from django.utils.decorators import method_decorator
 from django.views.decorators.cache import never_cache
 from rest_framework.permissions import BasePermission
@@ -114,3 +116,53 @@ def test_a_dispatch_that_returns_the_attribute_sends_no_success_that_was_rolled_
 
     site.add(Charge.as_view())
     assert (site.send().status_code, rows()) == (500, 0)
+
+
+def test_a_dispatch_that_skips_the_mixin_runs_no_request_with_a_key(site):
+    class Charge(IdempotencyMixin, APIView):
+        def dispatch(self, request):
+            return APIView.dispatch(self, request)
+
+        def post(self, request):
+            return Response({"memo": effect().memo}, status=201)
+
+    site.add(Charge.as_view())
+    refused = site.send()
+    assert (refused.status_code, rows()) == (500, 0)
+    assert "Call super().dispatch()" in str(refused.exc_info[1])
+    assert site.send(None).status_code == 201
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_released(
+    site, mode, case, in_atomic_requests
+):
+    """PostgreSQL undoes a RESET with its transaction. The next request on the connection would have the tenant."""
+
+    def run(statement):
+        with connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.description and cursor.fetchone()
+
+    class ChoosesTenant(APIView):
+        def dispatch(self, request):
+            run("SET shop.tenant = 'acme'")
+            try:
+                return super().dispatch(request)
+            finally:
+                run("RESET shop.tenant")
+
+    class Charge(IdempotencyMixin, ChoosesTenant):
+        idempotency_policy = IdempotencyPolicy(mode=mode)
+
+        def post(self, request):
+            effect()
+            return Response({}, status=request.data["status"] or 1 / 0)
+
+    for atomic_requests, status in product((False, True), (400, None)):
+        with case(f"{atomic_requests=}, {status=}"):
+            in_atomic_requests(atomic_requests)
+            site.add(Charge.as_view())
+            assert (site.send(body={"status": status}).status_code, rows()) == (status or 500, 0)
+            assert run("SELECT current_setting('shop.tenant', true)") == ("",)
+            assert connection.execute_wrappers == []

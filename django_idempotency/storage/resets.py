@@ -1,0 +1,58 @@
+"""Keep what a project resets after a handler, such as the tenant that it has chosen by ``SET`` before the claim.
+
+PostgreSQL undoes a ``RESET`` with its transaction. After a released key, the next request on that connection would have
+the tenant of this one.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from django.db import Error as DatabaseFailure
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .transactions import cannot_commit, send_past_wrappers
+
+logger = logging.getLogger("django_idempotency")
+
+_LASTS = re.compile(r"\s*(RESET|SET(?!\s+(LOCAL|TRANSACTION|CONSTRAINTS)\b)|SELECT\s+set_config)\b", re.IGNORECASE)
+"""A statement that changes a setting beyond its transaction."""
+
+
+class Resets:
+    """Notes such statements, to repeat them after a rollback."""
+
+    def __init__(self) -> None:
+        self._watched: list[BaseDatabaseWrapper] = []
+        self._noted: list[tuple[BaseDatabaseWrapper, str, Any]] = []
+
+    def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
+        self.stop_watching()
+        self._watched = [each for each in connections if each.vendor == "postgresql"]
+        for connection in self._watched:
+            # Not last: a block of execute_wrapper() that the project has opened earlier removes the last one.
+            connection.execute_wrappers.insert(0, self._note)
+
+    def stop_watching(self) -> None:
+        while self._watched:
+            self._watched.pop().execute_wrappers.remove(self._note)
+
+    def repeat(self) -> None:
+        for connection, sql, params in self._noted:
+            if not cannot_commit(connection):  # Otherwise, the settings end with the connection or its transaction.
+                try:
+                    send_past_wrappers(connection, sql, params)
+                except DatabaseFailure:
+                    logger.exception("A setting of a connection could not be reset, so the connection is closed.")
+                    connection.close()
+
+    def _note(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        result = execute(sql, params, many, context)
+        connection = context["connection"]
+        text = sql.as_string(connection.connection) if hasattr(sql, "as_string") else str(sql)
+        if not many and all(map(_LASTS.match, text.rstrip("; \n").split(";"))):
+            self._noted.append((connection, text, params))
+        return result
