@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import cache
 
 from celery.signals import before_task_publish
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 
 from ..claims.claim import current_claim
 from ..core.scope import endpoint_of
@@ -23,18 +23,22 @@ def warn_if_early(sender: str, headers: Mapping[str, object] | None = None, **_:
         return  # self.retry() in a function under @once is meant for writes that are rolled back.
     connection = connections[claim.store.alias]
     if connection.in_atomic_block and not within_test_case(connection):
-        _warn(sender, endpoint_of(claim.row.scope))
+        _warn(sender, endpoint_of(claim.row.scope), connection.alias)
 
 
 before_task_publish.connect(warn_if_early)
 
 
 @cache
-def _warn(task: str, endpoint: str) -> None:
+def _warn(task: str, endpoint: str, alias: str) -> None:
     """Log this once in each process, not with each request."""
+    advice = "Call delay_on_commit() instead of delay()"
+    if alias != DEFAULT_DB_ALIAS:  # the only one that delay_on_commit() waits for
+        advice = f"Call delay() in a hook of transaction.on_commit(..., using={alias!r})"
     logger.warning(
         "The task %s is queued before the COMMIT of %s. A worker may run it too early, or for writes that are rolled "
-        "back. Call delay_on_commit() instead of delay().",
+        "back. %s.",
         task,
         endpoint,
+        advice,
     )

@@ -50,6 +50,14 @@ def test_a_task_that_is_queued_before_the_commit_is_named_once(warnings_after, r
     assert warnings_after(receipt.delay, mode) == []
 
 
+def test_on_another_database_the_advice_names_that_one(any_alias, db, lab, settings, warnings_after, receipt):
+    """delay_on_commit() would not wait for it."""
+    alias = lab.session()
+    settings.IDEMPOTENCY = {"DATABASES": (alias,), "USING": alias}
+    (message,) = warnings_after(receipt.delay, status=400)
+    assert f"on_commit(..., using={alias!r})" in message
+
+
 @pytest.mark.full
 @pytest.mark.django_db
 def test_a_task_that_retries_itself_is_not(warnings_after, receipt):

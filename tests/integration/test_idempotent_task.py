@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import importlib
 import sys
 import time
 from datetime import datetime, timedelta, timezone
 from functools import partial, wraps
+from importlib.util import find_spec, module_from_spec
 from inspect import signature
 from queue import Empty
 from unittest.mock import Mock, patch
@@ -22,7 +22,7 @@ from django.contrib.auth.models import Group
 from django.db import transaction
 from kombu.exceptions import OperationalError
 
-from django_idempotency import IdempotencyMode, functions, tasks
+from django_idempotency import IdempotencyMode, celery_tasks, functions
 from django_idempotency.core.errors import InProgress, KeyReused, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
@@ -69,7 +69,7 @@ def worker():
 
 @pytest.fixture
 def sleep():
-    with patch.object(tasks, "time") as clock:
+    with patch.object(celery_tasks, "time") as clock:
         yield clock.sleep
 
 
@@ -545,11 +545,17 @@ class TestDelivery:
         assert orders == [7]
 
 
-def test_without_celery_the_error_names_the_extra(monkeypatch):
-    monkeypatch.setitem(sys.modules, "celery", None)
-    monkeypatch.delitem(sys.modules, "django_idempotency.tasks")
+@pytest.mark.parametrize("missing", ["celery", "celery.contrib.django.task"], ids=["no Celery", "Celery 5.3"])
+def test_without_celery_the_module_can_be_imported_and_its_names_tell_of_the_extra(monkeypatch, missing):
+    """Other queues import the module ``tasks`` of each installed app."""
+    monkeypatch.setitem(sys.modules, missing, None)
+    monkeypatch.delitem(sys.modules, "django_idempotency.celery_tasks")
+    spec = find_spec("django_idempotency.tasks")
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    assert not hasattr(module, "__path__")
     with pytest.raises(ImportError, match='the extra "celery" installs'):
-        importlib.import_module("django_idempotency.tasks")
+        module.IdempotentTask  # noqa: B018
 
 
 def test_a_task_without_a_key_is_refused(worker):

@@ -1,0 +1,344 @@
+"""Celery tasks: a base class for the tasks of a project, and the periodic tasks of this package.
+
+They need the extra ``celery``. A message is acknowledged only when its work is done, so a killed task runs again. That
+is safe: a key protects the tasks of a project, and those of this package can be repeated at any time.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from copy import deepcopy
+from datetime import timedelta
+from functools import partial, wraps
+from inspect import isfunction, signature
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from celery import Task, shared_task
+from celery.contrib.django.task import DjangoTask
+from celery.exceptions import Reject, Retry
+from celery.signals import worker_process_shutdown
+from celery.utils.time import maybe_iso8601, maybe_make_aware
+from django.db import connections
+from kombu.exceptions import EncodeError
+
+from .claims.claim import current_claim
+from .claims.claiming import outage_reported
+from .conf import current
+from .core.errors import IdempotencyError
+from .monitoring import counting
+from .operations.answers import Answer, result_of
+from .recovery import sweeping
+from .retention import coverage, pruning
+from .schedules import SOFT_SHARE
+from .storage import store_for
+from .storage.connecting import drop_if_broken
+from .storage.transactions import find_blocks
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+logger = logging.getLogger("django_idempotency")
+
+_Result = TypeVar("_Result")
+
+# The processes of a worker end without atexit. With one task for each, no sweep would ever be counted.
+worker_process_shutdown.connect(counting.close)
+
+
+class IdempotentTask(DjangoTask):  # type: ignore[misc]
+    """The base of a task whose function is under ``once``: ``@shared_task(base=IdempotentTask)``.
+
+    If its worker is killed, the message is delivered again. If the key is in use, or the database is down, the task is
+    retried after the ``retry_after`` of the error, and then less and less often.
+    """
+
+    acks_late = True
+    reject_on_worker_lost = True
+    max_retries = None
+
+    give_up_after = timedelta(hours=1)
+    """How long a task waits for its key. Unless ``max_retries`` is set, also the sum of its other pauses."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        if "run" in vars(cls) and not hasattr(cls.run, "takes_effect_once"):
+            raise TypeError(
+                f"The function of the task {cls.name} has no key. Put @once(key=...) from django_idempotency.functions "
+                "below the decorator of the task."
+            )
+        # The default above replaces that of Celery, but not that of a base class of the project.
+        for base in cls.__mro__:
+            if "max_retries" in vars(base) and base not in (IdempotentTask, Task):
+                cls.max_retries = vars(base)["max_retries"]
+                break
+
+    @classmethod
+    def add_around(cls, attr: str, around: Any) -> None:
+        """:raises TypeError: Celery would put the annotation in the place of the function's outermost decorator."""
+        if attr == "run":
+            raise TypeError(f'The annotation "@run" would remove @once from {cls.name}. Annotate "@__call__" instead.')
+        super().add_around(attr, around)
+
+    def __new__(cls, *_: Any, **__: Any) -> Self:
+        task = object.__new__(cls)
+        run = task.run
+        # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
+        task.run = wraps(run)(lambda *args, **kwargs: task._attempt(partial(run, *args, **kwargs)))
+        task.run.__signature__ = signature(run)  # That of the function has "self", even if it is bound.
+        task.apply_async = task._send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
+        return task
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        # Base classes of the project behind this one prepare the task. Celery's own would begin another request.
+        classes = type(self).__mro__
+        behind = classes[classes.index(IdempotentTask) + 1 :]
+        is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
+        run = super().__call__ if is_prepared else self.run
+        # Copies: Celery sends the arguments again with a retry, and the function may change them.
+        result = self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
+        return result_of(result) if isinstance(result, Answer) else result
+
+    def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
+        """Run the function, and retry the task if its key is refused for now."""
+        if self.request_stack is None:
+            return run()  # No app has this task, as in a unit test.
+        try:
+            with outage_reported():  # A base class or a decorator may look up the tenant.
+                return run()
+        except IdempotencyError as error:
+            # The transaction of a base class could roll back the message, so __call__ sends it then.
+            if error.retry_after is None or (not is_outermost and _is_in_transaction()):
+                raise
+            raise self._wait(error) from error
+        finally:
+            self._send_kept_back()
+
+    def _wait(self, error: IdempotencyError) -> Any:
+        """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
+        # Without these options, Celery would show arguments and store results that the caller has hidden.
+        kept = {name: value for name, value in vars(self.request).items() if name in _HIDING}
+        retries = self.request.retries
+        self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
+        try:
+            return self._retry(exc=error, countdown=error.retry_after, of_wait={**kept, "retries": retries})
+        finally:
+            self.request.retries = retries
+
+    def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
+        """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""
+        return super().signature_from_request(*args, **options | (of_wait or {}))
+
+    def _send_or_keep_back(self, *args: Any, **options: Any) -> Any:
+        """Send a message as Celery does, but keep that of a retry back until the function has ended.
+
+        An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
+        """
+        send = type(self).apply_async
+        send = send.__get__(self, type(self)) if isfunction(send) else send  # A test may have put a mock there.
+        own_id, claim = self.request.id, current_claim.get()
+        if own_id is None or options.get("task_id") != own_id or claim is None:
+            return send(*args, **options)
+        setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
+        claim.after_end = self._send_unless_in_transaction
+        return self.AsyncResult(own_id)
+
+    def _send_unless_in_transaction(self) -> None:
+        """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
+        if not _is_in_transaction():
+            self._send_kept_back()
+
+    def _send_kept_back(self) -> None:
+        """:raises Reject: the message could not be sent. Each call raises it, because a decorator may swallow it."""
+        if send := self.request.__dict__.pop(_KEPT_BACK, None):
+            try:
+                send()
+            except Exception as error:  # noqa: BLE001 - the reason of what is raised below
+                setattr(self.request, _SENT, _reject(error))
+        if isinstance(rejected := self.request.get(_SENT), Reject):
+            raise rejected from rejected.reason
+
+    def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
+        """Retry as Celery does, until the pauses come to ``give_up_after``.
+
+        :raises MaxRetriesExceededError: they do, or the task is eager.
+        """
+        # autoretry_for=(Exception,) and some base classes pass on every error, also what has been decided here.
+        decided = (IdempotencyError, Reject, self.MaxRetriesExceededError)
+        if exc is not None and isinstance(exc, decided):
+            raise exc
+        return self._retry(*args, exc=exc, **options)
+
+    def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
+        if sent := self.request.get(_SENT):
+            raise sent  # A second message would double them each round.
+        if self.request.is_eager:  # It would be retried without a pause.
+            raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
+        headers = {**(self.request.headers or {}), **(options.pop("headers", None) or {})}
+        header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
+        waited = headers.pop(header, 0.0)
+        if isinstance(exc, IdempotencyError):
+            # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
+            # Quorum queues refuse less than a second.
+            options["countdown"] = max(1.0, options["countdown"], min(waited / 4, _LONGEST_PAUSE))
+            options["of_wait"]["countdown"] = options["countdown"]
+        else:
+            headers.pop(_WAITED, None)  # The function has run, so that wait is over.
+        # Otherwise, the project limits these retries by their number.
+        if isinstance(exc, IdempotencyError) or options.get("max_retries", self.max_retries) is None:
+            if waited > self.give_up_after.total_seconds():
+                raise self.MaxRetriesExceededError(
+                    f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
+                ) from exc
+            headers[header] = waited + self._find_pause(options)
+        try:
+            unraised = super().retry(*args, exc=exc, headers=headers, **options)
+        except Retry as sent:
+            if not self.request.called_directly:
+                setattr(self.request, _SENT, sent)
+            raise
+        except Reject as error:
+            raise _reject(error.reason) from error
+        setattr(self.request, _SENT, unraised)  # with throw=False
+        return unraised
+
+    def _find_pause(self, options: dict[str, Any]) -> float:
+        """Return the seconds until a retry. If it has no pause, it counts as one second, so that retries end."""
+        pause = options.get("countdown")
+        if not pause and (eta := options.get("eta")):
+            pause = (maybe_make_aware(maybe_iso8601(eta)) - self.app.now()).total_seconds()
+        elif pause is None:
+            pause = self.default_retry_delay
+        return float(pause) if pause and pause > 0 else 1.0
+
+
+def _is_in_transaction() -> bool:
+    return any(map(find_blocks, connections.all(initialized_only=True)))
+
+
+def _reject(reason: object) -> Any:
+    """Return what to raise if a retry could not be sent. The work may depend on the present message alone."""
+    if isinstance(reason, AttributeError | EncodeError | TypeError | ValueError):
+        return Reject(reason, requeue=False)  # It is malformed, and would fail again.
+    time.sleep(1)  # The broker delivers the message again at once.
+    return Reject(reason, requeue=True)
+
+
+_HIDING = ("argsrepr", "kwargsrepr", "ignore_result")
+
+_SENT = "idempotency_retry"
+"""The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
+
+_KEPT_BACK = "idempotency_send"
+"""The attribute of a task's request with the function that sends the message of its retry."""
+
+_WAITED = "idempotency_waited"
+"""The message header with the seconds that the task has waited for its key, without the time in a full queue."""
+
+_PAUSED = "idempotency_paused"
+"""The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
+
+_LONGEST_PAUSE = 600.0
+"""Seconds between two retries. Redis delivers a message again that waits for longer than its visibility timeout."""
+
+
+def _fit_soft_limit(task: Any, app: Any) -> None:
+    """Put the soft time limit below the hard one. Celery calls this after it has applied the project's annotations."""
+    super(task, task).on_bound(app)
+    if task.time_limit and not 0 < (task.soft_time_limit or 0) < task.time_limit:
+        task.soft_time_limit = task.time_limit * SOFT_SHARE
+
+
+_OPTIONS: dict[str, Any] = {
+    "ignore_result": True,
+    "acks_late": True,
+    "reject_on_worker_lost": True,
+    # An operation that hangs must not keep its worker. The next task does the rest.
+    "time_limit": 20 * 60,
+    # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
+    "soft_time_limit": 0,
+    "on_bound": classmethod(_fit_soft_limit),
+}
+
+
+# The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
+# takes up another claim, and may hang in another process.
+@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
+def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
+    """Resolve stale claims for about a minute. The next sweep does the rest.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :param limit: the most claims to resolve on each database.
+    :returns: how many claims had each outcome, by database.
+    :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
+    """
+    deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
+
+    def sweep_one(alias: str) -> dict[str, int]:
+        counted: Counter[str] = Counter()
+        for swept in sweeping.sweep(alias, limit=limit):
+            counted[swept.outcome.value] += 1
+            if time.monotonic() >= deadline:
+                break
+        return dict(counted)
+
+    return _on_each(database, sweep_one)
+
+
+@shared_task(name="django_idempotency.tasks.make_partitions", **_OPTIONS)
+def make_partitions(database: str | None = None) -> dict[str, int]:
+    """Create partitions ahead, on each database that has partitions.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :returns: how many were created, by database.
+    :raises RuntimeError: this failed on one of the databases. The others have their partitions.
+    """
+
+    def make(alias: str) -> int | None:
+        if not store_for(alias).partitioned:
+            return None
+        return len(coverage.make_ahead(alias).intervals)
+
+    return {alias: made for alias, made in _on_each(database, make).items() if made is not None}
+
+
+@shared_task(name="django_idempotency.tasks.prune", **_OPTIONS)
+def prune(database: str | None = None) -> dict[str, dict[str, int]]:
+    """Remove expired records. If the task is killed, the next one goes on.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :returns: by database, how many partitions had each outcome, or how many rows were deleted where there are no
+        partitions. Nothing if another pruner is at work.
+    :raises RuntimeError: pruning failed on one of the databases. The others were pruned.
+    """
+
+    def prune_one(alias: str) -> dict[str, int]:
+        counted: Counter[str] = Counter()
+        with suppress(pruning.AnotherPruner):
+            for pruned in pruning.prune(alias):
+                counted[pruned.outcome.value] += 1 if pruned.partition else pruned.rows
+        return dict(counted)
+
+    return _on_each(database, prune_one)
+
+
+def _on_each(database: str | None, act: Callable[[str], _Result]) -> dict[str, _Result]:
+    known: tuple[str, ...] = current().DATABASES
+    if database is not None and database not in known:
+        raise ValueError(
+            f"{database!r} is not in IDEMPOTENCY['DATABASES']: {known}. Look at beat_schedule(databases=...)."
+        )
+    results, failed = {}, []
+    for alias in known if database is None else (database,):
+        try:
+            results[alias] = act(alias)
+        except Exception:
+            logger.exception("The task failed on %r.", alias)
+            failed.append(alias)
+            drop_if_broken(connections[alias])
+    if failed:
+        raise RuntimeError(f"The task failed on {', '.join(failed)}; the log has the reason.")
+    return results
