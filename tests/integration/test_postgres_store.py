@@ -525,7 +525,7 @@ def settings_of(lab, alias):
 
 
 def test_inside_the_transaction_only_the_limit_of_silence_changes_and_after_it_nothing(shared_lab):
-    keys = Keys(shared_lab.session(server={"lock_timeout": "1500ms", "synchronous_commit": "local"}))
+    keys = Keys(shared_lab.session(server={"lock_timeout": "1500ms", "synchronous_commit": "off"}))
     before = settings_of(shared_lab, keys.alias)
     claim = new_claim()
     with keys.atomic():
@@ -587,7 +587,7 @@ def test_an_owner_that_hangs_in_its_transaction_is_ended_and_the_key_is_free(sha
 def test_an_answered_request_survives_a_crash_of_the_server(shared_lab, owner):
     for by_session, durable, expected in (
         ("off", True, "on"),
-        ("remote_write", True, "on"),
+        ("local", True, "local"),  # That is how an operator goes on while the standby is away.
         ("remote_apply", True, "remote_apply"),
         ("off", False, "off"),
     ):

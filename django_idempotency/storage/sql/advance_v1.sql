@@ -18,7 +18,7 @@ DECLARE
     ignored text;
 BEGIN
     IF p_durable THEN
-        IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        IF current_setting('synchronous_commit') = 'off' THEN
             ignored := set_config('synchronous_commit', 'on', true);
         END IF;
         ignored := idempotency_limit_silence_v1(p_lease);

@@ -20,8 +20,8 @@ DECLARE
     ignored text;
 BEGIN
     IF p_durable THEN
-        -- An answered request must survive a crash of the server. remote_apply is stricter, and stays.
-        IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        -- An answered request must survive a crash of the server. Whether it waits for a standby is the operator's choice.
+        IF current_setting('synchronous_commit') = 'off' THEN
             ignored := set_config('synchronous_commit', 'on', true);
         END IF;
         IF NOT p_commits THEN
