@@ -61,8 +61,8 @@ class TransactionalClaim(Claim):
     _was_broken = False
     """Whether the transaction could not commit after the view."""
 
-    _marked: tuple[str, ...] = ()
-    """The databases on which the project has asked for a rollback, as the REST framework does after an exception."""
+    _marked: frozenset[str] = frozenset()
+    """The databases that would roll back without a key, as they do after an exception in the REST framework."""
 
     _hooks_before = 0
     """How many ``on_commit`` hooks were there before the view."""
@@ -84,6 +84,7 @@ class TransactionalClaim(Claim):
 
     def undo(self) -> None:
         self._notice_trouble()
+        self._notice_marks()
         driver = self.block.connection.connection
         try:
             self.undo_writes()
@@ -99,8 +100,11 @@ class TransactionalClaim(Claim):
         for connection in self.transactions.connections:
             self._trouble = self._trouble.and_on(connection)
 
+    def _notice_marks(self) -> None:
+        self._marked |= {each.alias for each in self.transactions.connections if cannot_commit(each)}
+
     def before_rendering(self) -> None:
-        self._marked = tuple(each.alias for each in self.transactions.connections if each.needs_rollback)
+        self._notice_marks()
         self._was_broken = cannot_commit(self.block.connection)
         if self._was_broken:
             self.undo()
@@ -262,7 +266,11 @@ class TransactionalClaim(Claim):
             if not isinstance(error, Exception):
                 logger.warning("%s was interrupted at its COMMIT. A retry finds out its outcome.", self.row.id)
                 raise
-            record = self.look_up(error)
+            try:
+                record = self.look_up(error)
+            except OutcomeUnknown:
+                self.end_lease_later()
+                raise
             if record is not None and record.state is State.SEALED:
                 logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
                 run_dropped_hooks(hooks)

@@ -262,8 +262,10 @@ class Op:
                 if self._durable:
                     self._claim.watch_transaction()
                 self._claim.transactions.on_reopen()
+                depth = len(connection.atomic_blocks)
                 try:
                     yield
+                    _refuse_inner_blocks(what, connection.atomic_blocks[depth:])
                 except BaseException as error:
                     self._claim.leftovers.close_generators(error, own_blocks=1)
                     raise
@@ -308,6 +310,12 @@ def _check_headers(headers: object) -> None:
             raise MisusedOperation(f"op.finish(headers=...): {name!r} or its value cannot be sent.")
         if not may_be_replayed(name):
             raise MisusedOperation(f"op.finish(headers=...): {name!r} belongs to one response and cannot be replayed.")
+
+
+def _refuse_inner_blocks(what: str, blocks: list[Any]) -> None:
+    """Django counts blocks, so it would end an inner one instead of that of the step, and commit nothing."""
+    if blocks:
+        raise MisusedOperation(f"{what} has left an atomic() block open, perhaps in a generator. Read it to its end.")
 
 
 def _refuse_transactions(name: str) -> None:

@@ -122,3 +122,19 @@ def test_nor_does_it_keep_the_block_of_a_phase_open(site):
     pay = operation("leftovers.pay")(lambda op: op.finish(fail_in_a_block))
     site.add(viewset(lambda call: pay(), {"mode": IdempotencyMode.PHASED}))
     assert (site.send().status_code, rows(), records()) == (404, 0, 0)
+
+
+def test_a_phase_that_leaves_a_block_open_sends_no_success(site):
+    """Django would end that block instead of the transaction of the phase."""
+
+    def in_a_block():
+        with transaction.atomic():
+            yield str(effect().pk)
+
+    @operation("leftovers.book")
+    def book(op):
+        unread = in_a_block()
+        return op.finish(lambda: next(unread))
+
+    site.add(viewset(lambda call: Reply(201, book().data), {"mode": IdempotencyMode.PHASED}))
+    assert (site.send().status_code, rows()) == (500, 0)

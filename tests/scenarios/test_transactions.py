@@ -17,6 +17,7 @@ from django.core.exceptions import PermissionDenied
 from django.db import IntegrityError, OperationalError, connection, connections, transaction
 from django.http import JsonResponse
 from django.test import RequestFactory
+from django.urls import resolve
 from django.utils.decorators import method_decorator
 from django.views import View
 from psycopg.errors import ConnectionFailure
@@ -199,6 +200,15 @@ class TestInFrontOfTheView:
         site.add(counting)
         assert site.send(key).status_code in (400, 403)
         assert [each.memo for each in Transfer.objects.all()] == ["wrong PIN"]
+
+    def test_a_failed_save_rolls_it_back_as_without_a_key(self, site, in_atomic_requests):
+        in_atomic_requests()
+        members = {
+            "check_permissions": lambda view, request: effect("a credit"),
+            "handle_exception": lambda view, error: Response(status=400),
+        }
+        site.add(viewset(lambda call: User.objects.create(username="ann"), {"required": False}, **members))
+        assert [(site.send(key).status_code, rows()) for key in (None, "k")] == [(400, 0), (400, 0)]
 
     def test_a_function_that_is_busy_in_a_permission_lets_the_client_retry(self, site):
         site.add(viewset(Handling(answers()), {}, check_permissions=Mock(side_effect=InProgress)))
@@ -1089,6 +1099,20 @@ def test_a_batch_that_resolves_its_items_itself_is_refused_with_a_key(site, in_a
     site.add(batch)
     assert site.send(None).status_code == 500
     assert rows() == 0
+
+
+def test_nor_does_its_first_item_commit_the_transaction_of_the_batch(site, in_atomic_requests):
+    def batch(request):
+        effect("of the batch")
+        item = RequestFactory().post("/item/", headers={"Idempotency-Key": "k"})
+        item.user, item.resolver_match = request.user, resolve("/item/")
+        item.resolver_match.func(item)
+        raise PermissionDenied
+
+    in_atomic_requests()
+    site.add(batch)
+    site.add(function(Handling(answers()), {}), "item")
+    assert (site.send(None).status_code, rows()) == (500, 0)
 
 
 def test_a_view_that_calls_itself_does_not_end_its_own_claim(site, in_atomic_requests):
