@@ -67,12 +67,14 @@ class CommittedClaim(Claim):
         try:
             return repeat_if_broken(connections[self.store.alias], lambda: self.store.release(row.id, row.owner_token))
         except DatabaseFailure:
-            # The next attempt takes the key over when the lease has expired.
+            self.end_lease_later()  # first, because a log handler may need the database too
             logger.exception("%s could not be released; its lease expires within %g s.", row.id, row.lease)
-            is_calling = self.progress is not None and self.progress.open_call is not None
-            if self._renewal is not None and not is_calling:
-                renewal.start(self.store.alias, row.id, row.owner_token, lease=0)
             return False
+
+    def end_lease_later(self) -> None:
+        is_calling = self.progress is not None and self.progress.open_call is not None
+        if self._renewal is not None and not is_calling:
+            renewal.start(self.store.alias, self.row.id, self.row.owner_token, lease=0)
 
 
 class LeasedClaim(CommittedClaim, TransactionalClaim):

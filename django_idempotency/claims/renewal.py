@@ -151,10 +151,9 @@ class _Renewer:
                 renewals.remove(renewal)
             if not renewals:
                 return
-            if leases.renewable(connection):
-                owned = _still_owned(connection, renewals)
-            else:
-                owned = set()
+            possible = renewals if leases.renewable(connection) else [each for each in renewals if not each.lease]
+            owned = _still_owned(connection, possible) if possible else set()
+            if len(possible) < len(renewals):
                 logger.warning(
                     "Leases on %r are not renewed: its transactions are not READ COMMITTED. "
                     "A view that is slower than its lease may run twice, and keep one effect.",

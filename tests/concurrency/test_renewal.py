@@ -158,6 +158,15 @@ def test_a_key_that_could_not_be_released_is_free_soon(restarting, work):
     eventually(lambda: not renewal._renewer._renewals, "the renewer lets go")
 
 
+def test_so_is_one_whose_commit_has_met_the_outage(committed, monkeypatch):
+    for name in ("seal_and_commit", "find"):
+        monkeypatch.setattr(type(store_for("default")), name, Mock(side_effect=OperationalError("shutting down")))
+    with pytest.raises(OutcomeUnknown):
+        once(key="{order}", name="renewal.sealing", lease=timedelta(minutes=5))(lambda order: None)(order=7)
+    eventually(lambda: IdempotencyKey.objects.filter(lease_expires_at__lte=timezone.now()).exists(), "the lease ends")
+    eventually(lambda: not renewal._renewer._renewals, "the renewer lets go")
+
+
 def test_a_key_is_not_free_while_another_system_may_be_at_work(restarting):
     with pytest.raises(OutcomeUnknown):
         fail_in_a_call(order=7)

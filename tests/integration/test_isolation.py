@@ -106,6 +106,14 @@ def test_nor_is_such_a_conflict_in_a_phase(lab, request_on):
     claim.abandon()
 
 
+def test_a_lease_can_be_ended_where_it_cannot_be_renewed(lab):
+    alias, claim = strict_session(lab, "repeatable read", "server"), new_claim()
+    keys = Keys(lab.aliases[0])
+    keys.own(claim)
+    renewal._renewer._renew(alias, [renewal.Renewal(alias, claim.id, claim.owner_token, lease=0)])
+    assert keys.store.find(claim.id).lease_left <= 0
+
+
 @pytest.mark.parametrize(
     ("level", "where"), [("read committed", "server"), ("repeatable read", "server"), ("serializable", "options")]
 )
