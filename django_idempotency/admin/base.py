@@ -62,11 +62,10 @@ def databases_of(request: Any) -> tuple[str, ...]:
 
     If each tenant has a database, it has its own superusers. So a database with other users is left out.
     """
-    aliases: tuple[str, ...] = current().DATABASES
-    if len(aliases) > 1:
-        if not hasattr(request, "idempotency_databases"):  # A page asks several times, and a server may be down.
-            request.idempotency_databases = tuple(each for each in aliases if not _has_other_users(each, request.user))
-        aliases = request.idempotency_databases
+    if not hasattr(request, "idempotency_databases"):  # A page asks several times, and a server may be down.
+        visible = (each for each in current().DATABASES if not _has_other_users(each, request.user))
+        request.idempotency_databases = tuple(visible)
+    aliases: tuple[str, ...] = request.idempotency_databases
     if not aliases:
         raise PermissionDenied
     return aliases

@@ -22,7 +22,7 @@ from ..core.scope import endpoint_name, escape_principal
 from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
-from ..scopes import by_user
+from ..scopes import GENERIC, by_user
 from ..storage.transactions import time_limit
 from .base import KeyPages, databases_of, is_unreadable
 
@@ -99,6 +99,10 @@ def _explain_absence(customer: str, *, is_user: bool, sees_users: bool) -> str:
         return _("Nothing was found, but your account may not look up customers. Ask for the reference of the error.")
     if not is_user:
         return _("Neither the customer nor the key was found. Check both.")
+    if current().SCOPE not in GENERIC:
+        return _(
+            "Nothing was found, but the search may not know this customer's scope. Ask for the reference of the error."
+        )
     return _("This customer has no record of this key. Check both, and look at the payments before they pay again.")
 
 

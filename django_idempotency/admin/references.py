@@ -65,7 +65,8 @@ def _read_ids(key: Any) -> Iterator[tuple[str, str, bool]]:
                     yield name if field == "id" else field.removesuffix("_id"), str(value), True
         elif _may_be_id(result):
             yield name, str(result), False
-    made = describe_request(key).rpartition(", ")[2].lower()
+    # Only a 201 is about a row that the endpoint is named after. An action "refund" may answer with its order.
+    made = describe_request(key).rpartition(", ")[2].lower() if key.response_status == 201 else ""
     for value in _read_answer(key):
         yield made, value, False
 

@@ -91,7 +91,7 @@ def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superus
     assert shown() == theirs, "the same people are in both"
     User.objects.using(theirs).update(password="another")
     settings.IDEMPOTENCY = {"DATABASES": (theirs,)}
-    assert superuser.get(LIST).status_code == 200
+    assert superuser.get(LIST).status_code == 403
     with connections[theirs].schema_editor() as editor:
         editor.delete_model(User)
     made.close()

@@ -91,6 +91,10 @@ class TestSearch:
         key = claim(key="order-7", scope=f"auth.user:{alice.pk}/shop.apikey:1f a.view:POST")
         assert find(support, "order-7", "alice")["Location"] == page_of(key)
 
+    def test_nobody_hears_that_there_is_no_record_if_the_project_has_its_own_scope(self, support, alice, settings):
+        settings.IDEMPOTENCY = {"SCOPE": lambda request: "a tenant"}
+        assert "may not know this customer's scope" in text(find(support, "order-7", "alice"))
+
     def test_an_endpoint_that_was_only_counted_is_tried_too(self, support, alice):
         """Such as that of a function, which no URL leads to."""
         key = answered(alice, endpoint="shop.billing.invoice:RUN")
@@ -272,6 +276,15 @@ class TestStory:
         assert "charge ch_1" in text(support.get(page_of(in_flight)))
         redirect = answered(alice, key="third", status=302, response_headers=by_location.response_headers)
         assert link not in support.get(page_of(redirect)).content.decode()
+
+    def test_a_number_names_a_row_of_the_endpoint_only_if_that_has_created_it(self, support, alice):
+        """An action "refund" may answer with the number of its order."""
+        stranger = User.objects.create_user("stranger")
+        link, body = f'href="/admin/auth/user/{stranger.pk}/change/"', b'{"id": %d}' % stranger.pk
+        for status in (201, 200):
+            endpoint = "django.contrib.auth.views.Orders:user:POST"
+            key = answered(alice, key=str(status), endpoint=endpoint, status=status, response_body=body)
+            assert (link in support.get(page_of(key)).content.decode()) is (status == 201)
 
     @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL has schemas")
     def test_rows_of_a_table_that_only_the_schemas_of_tenants_have_are_left_out(self, support, alice):
