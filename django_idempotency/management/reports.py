@@ -75,6 +75,12 @@ class Output:
         with translation.override(None, deactivate=True):
             self.print(lines, {**facts, "databases": [report.document() for report in reports]})
 
+    def print_errors(self, reports: Iterable[DatabaseReport]) -> None:
+        """Print which databases failed, if the reports are not printed."""
+        for report in reports if self._is_silent and not self._as_json else ():
+            if report.error:
+                self._command.stderr.write(f"{report.database}: {report.error}")
+
     def print_progress(self, text: str) -> None:
         if time.monotonic() >= self._due and not self._is_silent:
             self._command.stderr.write(text)

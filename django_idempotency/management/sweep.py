@@ -20,6 +20,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from ..core.wording import number_of
+from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.sweeping import SweepOutcome
 from ..storage.connecting import drop_if_broken
@@ -79,11 +80,13 @@ def run(output: Output, options: Options) -> None:
         while options["forever"]:
             if any(report.outcomes or report.error for report in found):
                 output.print_reports(found, map(_summarize, found), dry_run=False)
+                output.print_errors(found)
             if not any(report.outcomes.total() == options["limit"] for report in found):
                 stop.wait(options["interval"])
             if stop.asked:
                 return
             found = _sweep(output, options, stop)
+    counting.flush()  # ``status`` has to know of this sweep, and the process of a job may end without atexit.
     output.print_reports(found, map(_summarize, found), dry_run=False)
     reports.raise_errors(found)
     if number := sum(report.outcomes[SweepOutcome.NEEDS_REVIEW] for report in found):

@@ -127,6 +127,11 @@ def _start_afresh() -> None:
     _tally = Tally(_write)
 
 
+def flush() -> None:
+    """Write the counts now."""
+    _tally.flush()
+
+
 def close(**_: object) -> None:
     """Write the last counts, at the end of the process."""
     _tally.close()

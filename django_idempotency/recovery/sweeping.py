@@ -17,7 +17,9 @@ from functools import cache, partial
 from math import inf
 from uuid import UUID, uuid4
 
+from django.conf import settings
 from django.db import Error as DatabaseFailure, connections
+from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
 from ..claims.claim import current_claim
@@ -305,10 +307,20 @@ def _definition_of(record: Record) -> Definition | None:
 def load_operations() -> dict[str, Definition]:
     """Return all operations of the project by name.
 
-    A sweeper has loaded no view that would import them, so this imports the module ``operations`` of each app.
+    A sweeper has loaded no view that would import them, so this imports the module ``operations`` of each app, and the
+    views.
     """
     autodiscover_modules("operations")
+    _load_views()
     return registry
+
+
+def _load_views() -> None:
+    try:
+        if urlconf := getattr(settings, "ROOT_URLCONF", None):
+            get_resolver(urlconf).url_patterns  # noqa: B018 - which imports them
+    except Exception:  # A worker may lack what only the views need.
+        logger.exception("The views cannot be imported, so operations that are declared there are unknown.")
 
 
 def build_claim(store: Store, record: Record) -> PhasedClaim:

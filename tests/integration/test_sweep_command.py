@@ -10,6 +10,7 @@ import subprocess
 import sys
 from io import StringIO
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import call_command
@@ -17,8 +18,10 @@ from django.core.management.base import CommandError
 from django.db import connection
 
 from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.management import sweep as sweep_command
 from django_idempotency.management.reports import NEEDS_ATTENTION
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.monitoring import counting
 from django_idempotency.operations import Answer, Op, operation
 from django_idempotency.recovery import sweeping
 from example_project.processor import Fault
@@ -143,6 +146,22 @@ class TestHowMuch:
         call_command("idempotency", "-v", "0", "sweep")
         assert capsys.readouterr() == ("", "")
 
+    def test_the_sweep_is_counted_before_the_command_returns(self, monkeypatch):
+        """The process of a job may end without atexit."""
+        monkeypatch.setattr(counting, "_tally", tally := Mock())
+        sweep()
+        tally.flush.assert_called_once_with()
+
+    def test_an_operation_may_be_declared_beside_a_view(self, settings, tmp_path, monkeypatch, no_operations):
+        (tmp_path / "urls_with_operation.py").write_text(
+            "from django_idempotency.operations import operation\n"
+            "checkout = operation('tests.beside_a_view')(lambda op: None)\n"
+            "urlpatterns = []\n"
+        )
+        monkeypatch.syspath_prepend(tmp_path)
+        settings.ROOT_URLCONF = "urls_with_operation"
+        assert "tests.beside_a_view" in sweeping.load_operations.__wrapped__()
+
     def test_what_cannot_be_asked_for(self):
         for arguments in (("--limit", "0"), ("--limit", "many"), ("--interval", "-1"), ("--limit=nan",)):
             assert "number" in str(sweep(*arguments)[1]), arguments
@@ -214,6 +233,11 @@ class TestDatabases:
         assert failure.returncode == 1
         assert str(failure).startswith(f"{bare}: ")
         assert sweep("--database", migrated, "--database", migrated) == (f"{migrated}: nothing is stale\n", None)
+
+    def test_a_silent_service_still_tells_of_it(self, two, capsys, monkeypatch):
+        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
+        call_command("idempotency", "-v", "0", "sweep", "--forever")
+        assert capsys.readouterr().err.startswith(f"{two[0]}: ")
 
 
 class TestForever:
