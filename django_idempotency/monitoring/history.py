@@ -25,6 +25,7 @@ from ..models import OldestInFlight, OutcomeCount
 from ..storage.ages import claims_in_flight, span
 from ..storage.base import as_kept
 from ..storage.dialects import DIALECTS, Now
+from ..storage.round_trips import takes_several
 
 KEPT_FOR = timedelta(days=14)
 """The longest range of the dashboard. Prometheus keeps metrics for longer."""
@@ -56,7 +57,7 @@ class CountsUnavailable(Exception):
 
 
 def add_counts(connection: BaseDatabaseWrapper, counts: Mapping[Line, int]) -> None:
-    """Add ``counts`` to those in the table, in one statement that is a transaction of its own."""
+    """Add ``counts`` to those in the table, in one message that is a transaction of its own."""
     # Sorted: two processes that lock the same rows in different orders would end in a deadlock.
     rows = [
         (_adapted(connection, minute), endpoint, outcome, n)
@@ -67,7 +68,9 @@ def add_counts(connection: BaseDatabaseWrapper, counts: Mapping[Line, int]) -> N
     else:
         arguments = (json.dumps(rows),)
     with connection.cursor() as cursor:
-        cursor.execute(DIALECTS[connection.vendor].add_counts, arguments)
+        # Behind a pooler, a statement that waits for a locked table keeps a connection from the requests.
+        limit = "SET LOCAL lock_timeout = '1s'; " if takes_several(connection) else ""
+        cursor.execute(limit + DIALECTS[connection.vendor].add_counts, arguments)
 
 
 def _adapted(connection: BaseDatabaseWrapper, minute: int) -> Any:

@@ -17,7 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import current
 from ..core.errors import StoreUnavailable
-from ..storage import inspection, store_for
+from ..storage import inspection
 from ..storage.errors import error_class
 from . import partitions
 from .intervals import Interval, find_missing, needed_reach, reach_of
@@ -112,8 +112,9 @@ def _find_missing(connection: BaseDatabaseWrapper) -> list[Interval]:
 
 def make_after_migrate(using: str, **_: Any) -> None:
     """Create partitions at the end of each ``migrate``, as a receiver of ``post_migrate``."""
-    # First, because the project may have databases of kinds that cannot hold keys.
-    if "idempotency_key" not in connections[using].introspection.table_names() or not store_for(using).partitioned:
+    # Not by store_for(), because the project may have databases of kinds that cannot hold keys.
+    connection = connections[using]
+    if connection.vendor != "postgresql" or "idempotency_key" not in connection.introspection.table_names():
         return
     try:
         make_ahead(using)

@@ -52,6 +52,9 @@ def end(connection: BaseDatabaseWrapper) -> None:
     with suppress(DatabaseFailure), connection.cursor() as cursor:  # The lock of a lost connection ends with it.
         if not _is_pooled(connection, cursor):
             cursor.execute("SELECT pg_advisory_unlock_all()")
+            # The database engine of the project may put the connection into a pool of its own.
+            cursor.execute("RESET statement_timeout")
+            cursor.execute("RESET lock_timeout")
 
 
 def _is_pooled(connection: BaseDatabaseWrapper, cursor: Any) -> bool:

@@ -39,7 +39,9 @@ class CreateExactTable(CreateModel):
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         super().database_forwards(app_label, schema_editor, from_state, to_state)
         connection, model = schema_editor.connection, to_state.apps.get_model(app_label, self.name)
-        if connection.vendor == "mysql" and self.allow_migrate_model(connection.alias, model):
+        # Not on MySQL, which holds no keys and lacks this collation. A project may have one for something else.
+        is_mariadb = connection.vendor == "mysql" and connection.mysql_is_mariadb
+        if is_mariadb and self.allow_migrate_model(connection.alias, model):
             schema_editor.execute(f"ALTER TABLE {self.options['db_table']} {_EXACTLY}", params=None)
 
 

@@ -115,6 +115,16 @@ def test_a_database_that_is_down_takes_no_count_away_and_harms_nobody(alias, mon
     tally._stop.set()
 
 
+@pytest.mark.full
+def test_a_locked_table_is_not_waited_for(lab):
+    """Behind a pooler, that would keep a connection from the requests."""
+    alias, administrator = lab.session(server={"lock_timeout": "0", "statement_timeout": "10s"}), lab.session()
+    lab.do("BEGIN", f"LOCK TABLE {OutcomeCount._meta.db_table}", alias=administrator)
+    with pytest.raises(OperationalError, match="lock timeout"):
+        history.add_counts(connections[alias], {(MINUTE, "a", "new"): 1})
+    lab.do("ROLLBACK", alias=administrator)
+
+
 @on_sqlite
 def test_on_sqlite_a_writer_in_the_way_is_waited_for_no_longer_than_the_connection_says(backend, alias, rival):
     tally = Tally(counting._write)

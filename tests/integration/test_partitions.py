@@ -7,12 +7,11 @@ from contextlib import contextmanager
 from datetime import timedelta
 from itertools import pairwise
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
-from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.db import Error, OperationalError, ProgrammingError, connection, connections, transaction
+from django.test.utils import CaptureQueriesContext
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
@@ -97,9 +96,11 @@ def test_migrate_makes_what_is_missing_also_where_no_migration_is(lab, settings)
 
 
 def test_migrate_leaves_a_database_alone_whose_kind_cannot_hold_keys(db, monkeypatch):
-    monkeypatch.setattr(type(connection.introspection), "table_names", lambda _: [])
-    monkeypatch.setattr(coverage, "store_for", Mock(side_effect=ImproperlyConfigured))
-    coverage.make_after_migrate(using="default")
+    """It has the table too, unless a router keeps the app from it."""
+    monkeypatch.setattr(connections["default"], "vendor", "oracle")
+    with CaptureQueriesContext(connection) as asked:
+        coverage.make_after_migrate(using="default")
+    assert not asked
 
 
 @pytest.mark.full

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import psycopg
 import pytest
-from django.db import Error, OperationalError
+from django.db import Error, OperationalError, connections
 
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.states import Verdict
@@ -120,6 +120,14 @@ def test_the_margin_is_waited_for(lab, monkeypatch):
     assert "less than the margin of 60 minutes" in reason(lab, name)
     monkeypatch.setattr(removal, "trusted_now", lambda connection: today() + timedelta(minutes=60))
     assert fates(lab) == {name: PruneOutcome.DROPPED}
+
+
+def test_a_pruner_leaves_no_time_limits_in_its_session(lab):
+    """The database engine of a project may put the connection into a pool of its own."""
+    alias = lab.session(server={"lock_timeout": "2s", "statement_timeout": "3s"})
+    assert removal.begin(connections[alias], patience=timedelta(minutes=1))
+    removal.end(connections[alias])
+    assert [lab.ask(f"SHOW {name}_timeout", alias=alias) for name in ("lock", "statement")] == ["2s", "3s"]
 
 
 @pytest.mark.full
