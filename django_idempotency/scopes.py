@@ -130,8 +130,9 @@ def _warn_if_shared(credential: Any) -> None:
 
 
 def _is_access_token(row: Model) -> bool:
-    """Return ``True`` for a token of django-oauth-toolkit, which its client renews between attempts all the time."""
-    return any(base.__name__ == "AbstractAccessToken" for base in row.__class__.__mro__)
+    """Return ``True`` for a token of django-oauth-toolkit or django-allauth, which its client renews all the time."""
+    is_of_allauth = row._meta.label == "allauth_idp_oidc.Token"  # noqa: SLF001 - documented
+    return is_of_allauth or any(base.__name__ == "AbstractAccessToken" for base in row.__class__.__mro__)
 
 
 def _is_new_each_time(row: Any) -> bool:

@@ -60,6 +60,8 @@ class FingerprintRules:
         for header in self.headers:
             if not is_header_name(header):
                 raise ValueError(f"FingerprintRules: {header!r} is not the name of a header.")
+            if header.upper().startswith("HTTP_"):
+                raise ValueError(f"FingerprintRules: write {header!r} as clients send it, not as request.META has it.")
         object.__setattr__(self, "headers", tuple(sorted({header.lower() for header in self.headers})))
 
     @cached_property

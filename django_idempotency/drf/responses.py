@@ -24,7 +24,9 @@ def make_placeholder(replacement: HttpResponse) -> Response:
         data = parse_data(replacement)
     except (ValueError, RecursionError):
         data = {}
-    return Response(data, status=replacement.status_code, exception=replacement.status_code >= 400)
+    # With its own Content-Type, which it would lose if a middleware rendered it again.
+    status, content_type = replacement.status_code, replacement.get("Content-Type")
+    return Response(data, status=status, exception=status >= 400, content_type=content_type)
 
 
 def capture_page(response: HttpResponseBase, policy: ResolvedPolicy, view: APIView) -> RecordedResponse:

@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
+from math import inf
 from tempfile import SpooledTemporaryFile
 from typing import Any
 from urllib.parse import parse_qsl
@@ -292,14 +293,32 @@ def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body |
 def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: MediaType) -> Body | None:
     """Return the fields and the digests of the files. None if no part can be read, so that the bytes are compared."""
     hashing = _HashingUploadHandler(request)
+    limited: Any = _LimitedParts(request, stream)
     try:
         # Latin-1 for the same reason as in _parse_small.
-        fields, _ = _MultiPartParser(request.META, stream, [hashing], "latin-1").parse()
+        fields, _ = _MultiPartParser(request.META, limited, [hashing], "latin-1").parse()
     except (MultiPartParserError, SuspiciousOperation):
         return None
     if not fields and not hashing.files and not _is_empty_form(request, size):
         return None
     return MultipartBody(_pairs(fields), tuple(hashing.files), media_type)
+
+
+class _LimitedParts:
+    """Ends a form that has more parts than Django takes. Django does not count those without a name."""
+
+    def __init__(self, request: HttpRequest, stream: Any) -> None:
+        self._stream = stream
+        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+        limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
+        self._left = inf if None in limits else sum(limits) + 1  # The last boundary begins no part.
+
+    def read(self, size: int) -> bytes:
+        chunk: bytes = self._stream.read(size)
+        self._left -= chunk.count(self._boundary)
+        if self._left < 0:
+            raise MultiPartParserError("It has too many parts.")
+        return chunk
 
 
 class _MultiPartParser(MultiPartParser):

@@ -200,7 +200,7 @@ def _read_path(request: HttpRequest, skip: Iterable[object]) -> str:
 def _remove_language(path: str, urlconf: Any) -> str:
     """Return a path without the language that ``i18n_patterns`` put there. Elsewhere, ``/fr/`` may be a country."""
     for each in get_resolver(urlconf).url_patterns:
-        if isinstance(each.pattern, LocalePrefixPattern):
+        if type(each.pattern) is LocalePrefixPattern:  # The prefix of a subclass may have a country too.
             with suppress(Http404):  # A converter may raise one too.
                 each.resolve(path[1:])
                 return "/" + path[1:].removeprefix(each.pattern.language_prefix)

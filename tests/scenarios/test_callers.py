@@ -11,7 +11,17 @@ from django.contrib.auth.models import User
 from django.core.management import call_command
 from django.http import Http404, HttpResponse
 from django.test import RequestFactory
-from django.urls import Resolver404, get_resolver, include, path, re_path, register_converter, resolve
+from django.urls import (
+    LocalePrefixPattern,
+    Resolver404,
+    URLResolver,
+    get_resolver,
+    include,
+    path,
+    re_path,
+    register_converter,
+    resolve,
+)
 from django.urls.converters import IntConverter, StringConverter
 
 from django_idempotency import FingerprintRules
@@ -125,6 +135,18 @@ def test_a_country_in_the_path_is_no_language(site, settings):
     site.urlpatterns += [path("de/refund/", view), path("fr/refund/", view), *i18n_patterns(path("about/", view))]
     assert site.send(to="/de/refund/").status_code == 201
     assert problem(site.send(to="/fr/refund/")) == "key-reused"
+
+
+def test_nor_is_one_in_the_prefix_of_a_language(site):
+    country = ["ca"]
+
+    class WithCountry(LocalePrefixPattern):
+        language_prefix = property(lambda self: f"{country[0]}/en/")
+
+    site.urlpatterns.append(URLResolver(WithCountry(), [path("refund/", function(Handling(answers()), {}))]))
+    assert site.send(to="/ca/en/refund/").status_code == 201
+    country[0] = "us"
+    assert problem(site.send(to="/us/en/refund/")) == "key-reused"
 
 
 def test_a_view_that_another_one_calls_counts_by_its_path(site):

@@ -10,7 +10,7 @@ from rest_framework.serializers import ModelSerializer
 from rest_framework.views import APIView
 from rest_framework.viewsets import ModelViewSet
 
-from django_idempotency import IdempotencyMode
+from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.models import IdempotencyKey
 
@@ -116,3 +116,13 @@ def test_without_a_mark_of_its_own_it_cannot_call_it(site):
     with pytest.raises(Exception, match="a method that calls a marked one needs a mark of its own"):
         site.send(body={"name": "one"})
     assert not Group.objects.exists()
+
+
+def test_the_rules_of_a_mark_keep_the_headers_that_the_view_compares(site):
+    """They may tell tenants apart."""
+    of_view = IdempotencyPolicy(fingerprint=FingerprintRules(headers=["X-Tenant"]))
+    post = marked("post", fingerprint=FingerprintRules(exclude=["sent_at"]))
+    site.add(marking(CreateAPIView, post, idempotency_policy=of_view).as_view())
+    first = site.send(body={"name": "a", "sent_at": 1}, headers={"X-Tenant": "acme"})
+    assert_replays(site.send(body={"name": "a", "sent_at": 2}, headers={"X-Tenant": "acme"}), first)
+    assert problem(site.send(body={"name": "a", "sent_at": 1}, headers={"X-Tenant": "globex"})) == "key-reused"

@@ -103,6 +103,20 @@ class TestEnvelopes:
             again = site.send(f"for-{status}")
             assert again.json()["status"] == status
 
+    def test_of_a_middleware_that_renders_a_refusal_again(self, site):
+        """Clients tell a problem from a refusal of the view by its Content-Type."""
+        view = viewset(Handling(answers()), {})
+
+        def wrapping(request):
+            response = view(request)
+            response.data = {"result": response.data}
+            response.content = response.rendered_content
+            return response
+
+        site.add(wrapping)
+        site.send()
+        assert site.send(body={"other": 1})["Content-Type"] == "application/problem+json"
+
     def test_of_an_exception_handler(self, site, settings):
         """Problems are not the project's errors: a handler that maps statuses and reshapes bodies never sees them."""
 

@@ -223,6 +223,15 @@ def test_a_form_of_which_no_part_can_be_read_is_not_the_empty_one():
         read_body(request)
 
 
+def test_no_more_parts_are_parsed_than_django_takes(settings):
+    """It does not count those without a name, and ten megabytes of them would take many seconds."""
+    settings.DATA_UPLOAD_MAX_NUMBER_FIELDS = settings.DATA_UPLOAD_MAX_NUMBER_FILES = 1
+    field = b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n1\r\n'
+    nameless = b"--b\r\nContent-Disposition:; filename=a\r\n\r\n\r\n"
+    bodies = [post(field + nameless * n + b"--b--", "multipart/form-data; boundary=b") for n in (1, 2)]
+    assert [isinstance(read_body(each), MultipartBody) for each in bodies] == [True, False]
+
+
 class KeptElsewhere(FileUploadHandler):
     """An upload handler that sends what it gets somewhere, and leaves a reference."""
 

@@ -443,6 +443,7 @@ def test_a_header_that_no_request_sends_changes_nothing():
         ({"exclude": ["a."]}, ValueError, "not a path"),
         ({"exclude": ["a..b"]}, ValueError, "not a path"),
         ({"include": [".a"]}, ValueError, "not a path"),
+        ({"headers": ["HTTP_X_ACCOUNT"]}, ValueError, "as clients send it"),
         ({"headers": [""]}, ValueError, "not the name of a header"),
         ({"headers": ["X A"]}, ValueError, "not the name of a header"),
         ({"headers": ["X-A:"]}, ValueError, "not the name of a header"),

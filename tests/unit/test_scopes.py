@@ -147,7 +147,12 @@ def test_a_token_of_oauth_is_no_api_key():
         class Meta:
             app_label = "tests"
 
-    assert by_credential(request(User(pk=7), AbstractAccessToken(pk=5))) is None
+    class Token(models.Model):  # noqa: DJ008
+        class Meta:
+            app_label = "allauth_idp_oidc"
+
+    for kind in (AbstractAccessToken, Token):
+        assert by_credential(request(User(pk=7), kind(pk=5))) is None
 
 
 def test_a_session_or_a_web_token_counts_for_its_user():
