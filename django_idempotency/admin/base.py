@@ -8,7 +8,7 @@ from django.conf import settings
 from django.contrib import admin
 from django.contrib.auth import get_user_model
 from django.core.exceptions import PermissionDenied
-from django.db import Error as DatabaseFailure, connection, transaction
+from django.db import Error as DatabaseFailure, connection, router, transaction
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -63,35 +63,54 @@ def databases_of(request: Any) -> tuple[str, ...]:
     If each tenant has a database, it has its own superusers. So a database with other users is left out.
     """
     if not hasattr(request, "idempotency_databases"):  # A page asks several times, and a server may be down.
-        visible = (each for each in current().DATABASES if not _has_other_users(each, request.user))
-        request.idempotency_databases = tuple(visible)
-    aliases: tuple[str, ...] = request.idempotency_databases
-    if not aliases:
+        request.idempotency_databases = {}
+        for alias in current().DATABASES:
+            try:
+                if not _has_other_users(alias, request.user):
+                    request.idempotency_databases[alias] = None
+            except DatabaseFailure as error:
+                if not is_out_of_reach(error):
+                    raise
+                request.idempotency_databases[alias] = error
+    if not request.idempotency_databases:
         raise PermissionDenied
-    return aliases
+    return tuple(request.idempotency_databases)
 
 
-def database_of(request: HttpRequest) -> str:
+def require_checked(request: Any, alias: str) -> str:
+    """Return one of ``databases_of``. If it did not answer there, raise that error: it may be another tenant's."""
+    if error := request.idempotency_databases[alias]:
+        raise error
+    return alias
+
+
+def database_asked_for(request: HttpRequest) -> str:
     """Return the database that the query string names, or the first one if this person sees no keys there."""
     aliases = databases_of(request)
     asked = request.GET.get("db")
     return asked if asked in aliases else aliases[0]
 
 
+def database_of(request: HttpRequest) -> str:
+    """Return the database that a page may read."""
+    return require_checked(request, database_asked_for(request))
+
+
 def _has_other_users(alias: str, user: Any) -> bool:
-    if user._state.db == alias:
-        return False
     model: Any = get_user_model()
-    users = model._base_manager.using(alias)
+    if user._state.db == alias or not router.allow_migrate_model(alias, model):
+        return False
+    users = staff = model._base_manager.using(alias)
     if any(field.name == "is_staff" for field in model._meta.fields):
-        users = users.filter(is_staff=True)  # Customers may be copied there, for foreign keys.
+        staff = users.filter(is_staff=True)  # Customers may be copied there, for foreign keys.
+    # The first superusers of two tenants can have the same id and name, or under single sign-on the same password.
+    same = users.filter(pk=user.pk, password=user.password, **{model.USERNAME_FIELD: user.get_username()})
     try:
         with transaction.atomic(alias):
-            # The first superuser of two tenants can have the same id and name.
-            return users.exists() and not users.filter(pk=user.pk, password=user.password).exists()
+            return staff.exists() and not same.exists()
     except DatabaseFailure as error:
-        if is_out_of_reach(error) or is_missing(error):
-            return False  # Users are elsewhere, or nobody can read anything there.
+        if is_missing(error):
+            return False  # Users are elsewhere.
         raise
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
@@ -22,9 +22,9 @@ from ..core.scope import endpoint_name, escape_principal
 from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
-from ..scopes import GENERIC, by_user
+from ..scopes import by_user
 from ..storage.transactions import time_limit
-from .base import KeyPages, databases_of, is_unreadable
+from .base import KeyPages, databases_of, is_unreadable, require_checked
 
 _MOST_USERS = 20
 
@@ -36,7 +36,7 @@ class FindingPages(KeyPages):
             raise PermissionDenied
         # PostgreSQL takes no NUL.
         customer, key = (request.GET.get(name, "").replace("\0", "").strip() for name in ("customer", "key"))
-        found, answer = _search(databases_of(request), customer, key, sees_users=_may_view_users(request))
+        found, answer = _search(request, customer, key, sees_users=_may_view_users(request))
         if len(found) == 1:
             return HttpResponseRedirect(self.address_of(found[0]))
         context = {
@@ -64,7 +64,7 @@ def _may_view_users(request: Any) -> bool:
     return any(request.user.has_perm(f"{meta.app_label}.{name}") for name in names)
 
 
-def _search(aliases: Iterable[str], customer: str, text: str, *, sees_users: bool) -> tuple[list[Any], str]:
+def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool) -> tuple[list[Any], str]:
     """Return the records, and what to say if there is not exactly one.
 
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
@@ -76,9 +76,9 @@ def _search(aliases: Iterable[str], customer: str, text: str, *, sees_users: boo
     # The text may be a principal itself, such as company:7.
     callers = [customer, *(_find_users(customer) if sees_users else ())] if customer else []
     found, unread = [], []
-    for alias in aliases:
+    for alias in databases_of(request):
         try:
-            with time_limit(alias):
+            with time_limit(require_checked(request, alias)):
                 found += _look_into(alias, key, callers)
         except DatabaseFailure as error:
             if not is_unreadable(error):
@@ -99,11 +99,10 @@ def _explain_absence(customer: str, *, is_user: bool, sees_users: bool) -> str:
         return _("Nothing was found, but your account may not look up customers. Ask for the reference of the error.")
     if not is_user:
         return _("Neither the customer nor the key was found. Check both.")
-    if current().SCOPE not in GENERIC:
-        return _(
-            "Nothing was found, but the search may not know this customer's scope. Ask for the reference of the error."
-        )
-    return _("This customer has no record of this key. Check both, and look at the payments before they pay again.")
+    return _(
+        "The search found no record of this key, but it does not know every scope. Ask for the reference of the error, "
+        "and look at the payments before they pay again."
+    )
 
 
 def _look_into(alias: str, key: str, callers: list[str]) -> list[Any]:

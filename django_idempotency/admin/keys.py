@@ -28,7 +28,7 @@ from ..recovery.display import ON_SCREEN
 from ..storage.ages import claim_conditions, with_ages
 from ..storage.errors import error_class
 from ..storage.transactions import time_limit
-from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable
+from .base import CLAIM_STATES, URL_PREFIX, database_asked_for, database_of, databases_of, is_unreadable
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS
 from .finding_pages import FindingPages
@@ -148,7 +148,7 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
         return explained
 
     def _render_outage(self, request: HttpRequest, error: DatabaseFailure) -> HttpResponse:
-        alias = database_of(request)
+        alias = database_asked_for(request)
         context = {
             "title": _("No keys can be read on %s") % alias,
             "database": alias,

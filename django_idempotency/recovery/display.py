@@ -73,7 +73,8 @@ def describe_caller(key: IdempotencyKey) -> str:
     except (LookupError, ValueError):
         return f"{Truncator(kind).chars(13)}:{Truncator(number).chars(9)}" if colon else Truncator(caller).chars(9)
     # The row of an API key may stand in for a user, and its primary key may be the secret.
-    shown = number if hasattr(model, "USERNAME_FIELD") else Truncator(number).chars(9)
+    user, slash, credential = number.partition("/") if hasattr(model, "USERNAME_FIELD") else ("", "", number)
+    shown = f"{user}{slash}{Truncator(credential).chars(9)}"
     return f"{model._meta.verbose_name} {shown}"  # noqa: SLF001 - documented
 
 

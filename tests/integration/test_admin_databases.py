@@ -60,6 +60,14 @@ class EverythingOnDefault:
         return "default"
 
 
+def test_a_database_whose_users_could_not_be_looked_at_is_not_read(superuser, lab, settings):
+    """Its connection may only have been stale, and it may be another tenant's."""
+    alias = lab.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
+    lab.do(f"SELECT pg_terminate_backend({lab.ask('SELECT pg_backend_pid()', alias=alias)}, 5000)", alias=lab.session())
+    assert [superuser.get(LIST, {"db": alias}).status_code for _ in range(2)] == [503, 200]
+
+
 def test_a_router_need_not_know_where_a_key_is(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     settings.DATABASE_ROUTERS = [f"{__name__}.EverythingOnDefault"]
@@ -89,7 +97,8 @@ def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superus
     assert shown() == "default"
     User.objects.using(theirs).update(password=me.password)
     assert shown() == theirs, "the same people are in both"
-    User.objects.using(theirs).update(password="another")
+    User.objects.using(theirs).update(username="another")
+    assert shown() == "default", "under single sign-on, all have the same empty password"
     settings.IDEMPOTENCY = {"DATABASES": (theirs,)}
     assert superuser.get(LIST).status_code == 403
     with connections[theirs].schema_editor() as editor:

@@ -91,10 +91,6 @@ class TestSearch:
         key = claim(key="order-7", scope=f"auth.user:{alice.pk}/shop.apikey:1f a.view:POST")
         assert find(support, "order-7", "alice")["Location"] == page_of(key)
 
-    def test_nobody_hears_that_there_is_no_record_if_the_project_has_its_own_scope(self, support, alice, settings):
-        settings.IDEMPOTENCY = {"SCOPE": lambda request: "a tenant"}
-        assert "may not know this customer's scope" in text(find(support, "order-7", "alice"))
-
     def test_an_endpoint_that_was_only_counted_is_tried_too(self, support, alice):
         """Such as that of a function, which no URL leads to."""
         key = answered(alice, endpoint="shop.billing.invoice:RUN")
@@ -105,7 +101,7 @@ class TestSearch:
     @each(
         ("key", "customer", "said"),
         [
-            ("other", "alice", "This customer has no record of this key."),
+            ("other", "alice", "no record of this key, but it does not know every scope."),
             ("other", "", "add the customer."),
             ("other", "nobody", "Neither the customer nor the key was found."),
             ("ä", "alice", "This is neither a key nor a reference."),
