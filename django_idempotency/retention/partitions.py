@@ -57,13 +57,20 @@ JOIN pg_class AS c ON c.oid = found.oid
 """
 
 # The role that creates a partition may not be the one that serves requests, so the partition gets the owner and the
-# grants of its table.
+# grants of its table. It loses those of ALTER DEFAULT PRIVILEGES, which somebody may have revoked on that table.
 _COPY_OWNER_AND_GRANTS = """
 DO $do$
 DECLARE
     statement text;
 BEGIN
     FOR statement IN
+        SELECT format(
+            'REVOKE ALL ON %s FROM %s', c.oid::regclass,
+            CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END
+        )
+        FROM pg_class AS c CROSS JOIN aclexplode(c.relacl) AS a
+        WHERE c.oid = '{name}'::regclass AND a.grantee <> c.relowner
+        UNION ALL
         SELECT format('ALTER TABLE %s OWNER TO %s', '{name}'::regclass, relowner::regrole)
         FROM pg_class WHERE oid = '{parent}'::regclass
         UNION ALL

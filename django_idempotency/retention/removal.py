@@ -41,10 +41,12 @@ def begin(connection: BaseDatabaseWrapper, *, patience: timedelta) -> bool:
     with connection.cursor() as cursor:
         if _is_pooled(connection, cursor):
             return True
+        cursor.execute("SELECT pg_try_advisory_lock(%s, %s::regclass::oid::integer)", (_ADVISORY_LOCK, TABLE))
+        if not cursor.fetchone()[0]:
+            return False
         cursor.execute(f"SET statement_timeout = {max(1, round(patience.total_seconds() * 1000))}")
         cursor.execute("SET lock_timeout = 0")
-        cursor.execute("SELECT pg_try_advisory_lock(%s, %s::regclass::oid::integer)", (_ADVISORY_LOCK, TABLE))
-        return bool(cursor.fetchone()[0])
+        return True
 
 
 def end(connection: BaseDatabaseWrapper) -> None:

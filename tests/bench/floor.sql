@@ -7,6 +7,7 @@ ALTER TABLE floor_key ALTER COLUMN sweeps SET DEFAULT 0;  -- which the floor kno
 CREATE TABLE floor_key_in_flight PARTITION OF floor_key (PRIMARY KEY (id)) FOR VALUES IN ('in_flight')
 WITH (
     fillfactor = 50,
+    vacuum_truncate = false,
     autovacuum_vacuum_scale_factor = 0,
     autovacuum_vacuum_threshold = 1000,
     autovacuum_vacuum_cost_delay = 0,

@@ -409,6 +409,7 @@ def test_new_partitions_belong_to_whom_the_table_belongs_and_allow_what_it_allow
         lab.do(
             f'GRANT INSERT ON idempotency_key_sealed TO "{heir}" WITH GRANT OPTION',
             "GRANT UPDATE ON idempotency_key_sealed TO PUBLIC",
+            f'ALTER DEFAULT PRIVILEGES IN SCHEMA {lab.schema} GRANT SELECT ON TABLES TO "{heir}"',
         )
         drop_partitions(lab, -2, -1)
         make_ahead(lab.aliases[0])  # as a superuser

@@ -108,6 +108,7 @@ def test_the_hot_partition_is_vacuumed_by_dead_rows_alone_and_has_room_for_updat
     )
     assert int(options["fillfactor"]) < 100
     assert options["autovacuum_vacuum_scale_factor"] == "0"
+    assert options["vacuum_truncate"] == "false"
     indexed = lab.rows("SELECT indkey::text FROM pg_index WHERE indrelid = 'idempotency_key_in_flight'::regclass")
     assert indexed == [("1",)], "the primary key alone: a renewal touches no index"
 

@@ -37,11 +37,12 @@ CREATE TABLE idempotency_key (
 
 -- Small and busy: a row is here for the length of one request. Half-empty pages have room for renewals on the same
 -- page. Vacuum starts by the number of dead rows alone, because a fraction of an empty table would mean never or
--- always.
+-- always. It does not truncate the table, because that lock would cancel a backup on a standby.
 CREATE TABLE idempotency_key_in_flight PARTITION OF idempotency_key (PRIMARY KEY (id))
 FOR VALUES IN ('in_flight')
 WITH (
     fillfactor = 50,
+    vacuum_truncate = false,
     autovacuum_vacuum_scale_factor = 0,
     autovacuum_vacuum_threshold = 1000,
     autovacuum_vacuum_cost_delay = 0,
