@@ -9,8 +9,7 @@ class IdempotencyConfig(AppConfig):
 
     def ready(self) -> None:
         import os
-        import sys
-        from importlib.util import find_spec
+        from contextlib import suppress
 
         from django.db.models.signals import post_migrate
 
@@ -23,7 +22,7 @@ class IdempotencyConfig(AppConfig):
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
-        if sys.modules.get("celery") or find_spec("celery"):  # Once Celery 5.2 is imported, find_spec fails.
+        with suppress(ModuleNotFoundError):  # Celery is an extra.
             from .checks import early_tasks  # noqa: F401
         # Faults of the settings are for the system check to report, with their hints.
         if problems():

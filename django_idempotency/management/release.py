@@ -115,7 +115,7 @@ def _release(alias: str, record: Any, options: Options) -> Refusal | None:
 
 
 def _explain(refusal: Refusal, record: Any) -> str:
-    with translation.override(None, deactivate=True):
+    with translation.override(None):
         reason = explain_refusal(refusal)
         if refusal is Refusal.ALIVE:
             return f"{reason} (left: {describe_lease(record)})"

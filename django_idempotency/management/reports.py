@@ -72,7 +72,7 @@ class Output:
     def print_reports(self, reports: Iterable[DatabaseReport], lines: Iterable[str], **facts: object) -> None:
         """Print the lines, or with ``--json`` one document of the facts and the reports."""
         # Some descriptions are translated for the admin. Commands are in English.
-        with translation.override(None, deactivate=True):
+        with translation.override(None):
             self.print(lines, {**facts, "databases": [report.document() for report in reports]})
 
     def print_errors(self, reports: Iterable[DatabaseReport]) -> None:

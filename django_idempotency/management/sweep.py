@@ -108,8 +108,8 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
                 return
 
     found = reports.report_each(options, SweepReport, sweep)
-    for report in found if options["forever"] else ():
-        drop_if_broken(connections[report.database])  # also if it is older than CONN_MAX_AGE, as after a request
+    for connection in connections.all(initialized_only=True) if options["forever"] else ():
+        drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
     return found
 
 

@@ -17,7 +17,10 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
+
+from django.db import connections
 
 from ..conf import current
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
@@ -71,14 +74,14 @@ class Tally:
         else:
             self._lost += n
 
-    def flush(self) -> bool:
-        """Write all counts. Return False if that failed; the counts are kept then."""
+    def flush(self, write: Callable[[Mapping[Line, int]], None] | None = None) -> bool:
+        """Write all counts, perhaps in another way. Return False if that failed; the counts are kept then."""
         with self._adding:
             taken, self._counts = self._counts, {}
             lost, self._lost = self._lost, 0
         try:
             if taken:
-                self._write(taken)
+                (write or self._write)(taken)
         except Exception as error:  # noqa: BLE001 - counts are never worth a failure
             with self._adding:
                 for line, n in taken.items():
@@ -128,8 +131,8 @@ def _start_afresh() -> None:
 
 
 def flush() -> None:
-    """Write the counts now."""
-    _tally.flush()
+    """Write the counts now, on the connection of this thread. A pooler may have no second one."""
+    _tally.flush(partial(history.add_counts, connections[current().DATABASES[0]]))
 
 
 def close(**_: object) -> None:

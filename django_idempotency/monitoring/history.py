@@ -157,8 +157,9 @@ def record_oldest(alias: str) -> None:
 def delete_old(alias: str) -> None:
     """Delete what is older than :data:`KEPT_FOR`."""
     before = as_stored(datetime.now(timezone.utc) - KEPT_FOR, alias)
-    OutcomeCount.objects.using(alias).filter(minute__lt=before).delete()
-    OldestInFlight.objects.using(alias).filter(minute__lt=before).delete()
+    for model in (OutcomeCount, OldestInFlight):
+        # Without signals. A receiver for all models, such as that of an audit log, may not expect a composite key.
+        model.objects.using(alias).filter(minute__lt=before)._raw_delete(alias)  # noqa: SLF001
 
 
 def coarsen(alias: str) -> None:

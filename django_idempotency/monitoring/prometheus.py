@@ -17,6 +17,7 @@ from django.db import connections
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..signals import counted
+from ..storage.connecting import drop_if_broken
 from ..storage.errors import error_class
 from .gauges import Gauges, gauges
 
@@ -61,6 +62,7 @@ class GaugesOfDatabases(Collector):
                 found = gauges(connection)
             except Exception as error:  # noqa: BLE001 - the other metrics are still useful
                 logger.warning("No gauges of %r: %s", alias, error_class(error))
+                drop_if_broken(connection)
                 continue
             finally:
                 # Servers of metrics answer in threads of their own, whose connections nobody else closes.

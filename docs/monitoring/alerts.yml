@@ -101,7 +101,7 @@ groups:
         annotations:
           summary: A client of {{ $labels.endpoint }} sends different requests under one key
           why: >-
-            A few come from somebody's tests; one in ten comes from how a client makes its keys. `status` has the same thresholds.
+            A few come from somebody's tests; one in ten comes from how a client makes its keys.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencymismatches
 
       - alert: IdempotencyNeverReplayed
@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: Clients of {{ $labels.endpoint }} got 409 or 503, and none retried with its key
           why: >-
-            If only one client in ten retried, 50 requests without a replay would be a coincidence of 1 in 200. `status` has the same threshold.
+            If only one client in ten retried, 50 requests without a replay would be a coincidence of 1 in 200.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyneverreplayed
 
       - alert: IdempotencyLate

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 from django.db import OperationalError, connections
+from django.db.models.signals import post_delete
 from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.models import OutcomeCount
@@ -48,6 +49,21 @@ def test_counts_are_added_to_what_is_there(alias):
         (at(MINUTE), "b", "new", 7),
         (at(MINUTE + 1), "b", "new", 1),
     ]
+
+
+def test_old_counts_are_deleted_without_signals(alias):
+    """A receiver for all models may not expect a composite key, and would end each sweep."""
+    history.add_counts(connections[alias], {(1, "a", "new"): 1})
+
+    def audit(instance, **_):
+        int(instance.pk)
+
+    post_delete.connect(audit)
+    try:
+        history.delete_old(alias)
+    finally:
+        post_delete.disconnect(audit)
+    assert lines(alias) == []
 
 
 def test_a_storm_is_one_statement(alias):

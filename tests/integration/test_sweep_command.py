@@ -16,11 +16,12 @@ import pytest
 from django.core.management import call_command
 from django.core.management.base import CommandError
 from django.db import connection
+from django.utils import translation
 
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.management import sweep as sweep_command
 from django_idempotency.management.reports import NEEDS_ATTENTION
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import Answer, Op, operation
 from django_idempotency.recovery import sweeping
@@ -148,9 +149,11 @@ class TestHowMuch:
 
     def test_the_sweep_is_counted_before_the_command_returns(self, monkeypatch):
         """The process of a job may end without atexit."""
-        monkeypatch.setattr(counting, "_tally", tally := Mock())
+        monkeypatch.setattr(counting, "_tally", tally := counting.Tally(on_another_connection := Mock()))
+        tally.add("default", "sweep")
         sweep()
-        tally.flush.assert_called_once_with()
+        tally.close()
+        assert (OutcomeCount.objects.get().outcome, on_another_connection.called) == ("sweep", False)
 
     def test_an_operation_may_be_declared_beside_a_view(self, settings, tmp_path, monkeypatch, no_operations):
         (tmp_path / "urls_with_operation.py").write_text(
@@ -161,6 +164,11 @@ class TestHowMuch:
         monkeypatch.syspath_prepend(tmp_path)
         settings.ROOT_URLCONF = "urls_with_operation"
         assert "tests.beside_a_view" in sweeping.load_operations.__wrapped__()
+
+    def test_the_language_of_a_caller_stays(self):
+        with translation.override("de"):
+            sweep()
+            assert translation.get_language() == "de"
 
     def test_what_cannot_be_asked_for(self):
         for arguments in (("--limit", "0"), ("--limit", "many"), ("--interval", "-1"), ("--limit=nan",)):
