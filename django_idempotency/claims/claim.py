@@ -218,8 +218,7 @@ class Claim:
         finally:
             current_claim.set(self._outer)
             self.leftovers.stop_watching(has_failed=bool(self.ended or raised))
-            if self.ended or raised:
-                self.resets.repeat()
+            self.resets.repeat()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:

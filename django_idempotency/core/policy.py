@@ -106,7 +106,7 @@ class IdempotencyPolicy:
 
     def overridden(self, other: IdempotencyPolicy) -> IdempotencyPolicy:
         """Return this policy with the fields that ``other`` sets."""
-        return replace(self, **other.set_fields())
+        return build_policy(self, other.set_fields())
 
     def set_fields(self) -> dict[str, Any]:
         values = {each.name: getattr(self, each.name) for each in fields(self)}
@@ -123,9 +123,7 @@ class IdempotencyPolicy:
                 f"retention={values['retention']} exceeds MAX_RETENTION={max_retention}. "
                 "Raise IDEMPOTENCY['MAX_RETENTION'] or keep the record for a shorter time."
             )
-        # Those of the settings may tell tenants apart, so no view can drop them.
-        usual, own = defaults["fingerprint"].headers, values["fingerprint"]
-        return ResolvedPolicy(**values | {"fingerprint": replace(own, headers=(*usual, *own.headers))})
+        return ResolvedPolicy(**values | {"fingerprint": _keep_headers(defaults["fingerprint"], values["fingerprint"])})
 
 
 def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> IdempotencyPolicy:
@@ -139,7 +137,15 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
             nearest = get_close_matches(name, known, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(known)}."
             raise PolicyError(f"IdempotencyPolicy has no field {name!r}. {hint}")
-    return replace(policy or IdempotencyPolicy(), **fields)
+    built = replace(policy or IdempotencyPolicy(), **fields)
+    if policy and policy.fingerprint and built.fingerprint:
+        return replace(built, fingerprint=_keep_headers(policy.fingerprint, built.fingerprint))
+    return built
+
+
+def _keep_headers(replaced: FingerprintRules, rules: FingerprintRules) -> FingerprintRules:
+    """The headers of the rules that are replaced may tell tenants apart, so they are still compared."""
+    return replace(rules, headers=(*replaced.headers, *rules.headers))
 
 
 def apply_decorator(target: Any, fields: dict[str, Any], protect: Callable[[Any, IdempotencyPolicy], Any]) -> Any:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import cached_property, lru_cache, partial
+from functools import cached_property, lru_cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
@@ -21,6 +21,7 @@ from rest_framework import exceptions
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
 
+from ..claims.claim import current_claim
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
@@ -219,16 +220,27 @@ class Guard:
         return response
 
 
+def is_guarded(view: IdempotencyMixin) -> bool:
+    return "handle_exception" in vars(view)  # A guard replaces this method.
+
+
 def require_guard(view: IdempotencyMixin, request: Request) -> None:
-    """:raises ImproperlyConfigured: the request has a key, and would run without a guard."""
-    if "handle_exception" in vars(view) or not has_key(request):  # A guard replaces this method.
-        return
+    """Let the handler refuse to run without a guard. Not at once: ``initial`` may be called only for its checks."""
     method = (request.method or "").lower()
-    if find_policy(view, method, getattr(view, method, None), request) is not None:
+    handler = getattr(view, method, None)
+    if handler is None or current_claim.get() is not None or find_policy(view, method, handler, request) is None:
+        return
+
+    @wraps(handler)
+    def only_guarded(*args: Any, **kwargs: Any) -> Any:
+        if is_guarded(view):
+            return handler(*args, **kwargs)
         raise ImproperlyConfigured(
             f"The dispatch() of {type(view).__qualname__} skips that of IdempotencyMixin, so nothing would protect the "
             "request from a retry. Call super().dispatch(), or move this dispatch() to a base class after the mixin."
         )
+
+    setattr(view, method, only_guarded)
 
 
 class _GuardedHandler(partial[HttpResponseBase]):

@@ -24,7 +24,7 @@ from ..http.problems import problem_response
 from ..http.requests import has_key, read_content, read_key
 from ..http.validation import ASYNC_REST, find_access_decorator
 from ..scopes import by_user, caller_of
-from .guard import Guard, require_guard
+from .guard import Guard, is_guarded, require_guard
 from .policies import actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
 
@@ -66,7 +66,8 @@ class IdempotencyMixin(_Base):
 
     def initial(self, request: Request, *args: Any, **kwargs: Any) -> None:
         super().initial(request, *args, **kwargs)
-        require_guard(self, request)
+        if not is_guarded(self) and has_key(request, elsewhere=_may_have_key_elsewhere(self)):
+            require_guard(self, request)
 
     # A project can override the following methods. They are called in this order.
 
@@ -99,7 +100,7 @@ class IdempotencyMixin(_Base):
             and type(self.get_content_negotiator()).select_renderer is DefaultContentNegotiation.select_renderer
         )
         suffix = api_settings.FORMAT_SUFFIX_KWARG if by_format else None
-        override = api_settings.URL_FORMAT_OVERRIDE if by_format else None
+        override = api_settings.URL_FORMAT_OVERRIDE if by_format and not self.kwargs.get(suffix) else None
         in_path = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
         in_query = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
         return read_content(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -33,11 +33,8 @@ class Mark:
         base = base or _NO_POLICY
         overridden: IdempotencyPolicy | None = base.derived.get(self)
         if overridden is None:
-            rules = self.policy.fingerprint
-            if rules and base.fingerprint:  # The headers of the view may tell tenants apart.
-                rules = replace(rules, headers=(*base.fingerprint.headers, *rules.headers))
-            own = IdempotencyPolicy(methods=self.policy.methods or UNSAFE_METHODS, fingerprint=rules)
-            overridden = base.derived[self] = base.overridden(self.policy).overridden(own)
+            methods = IdempotencyPolicy(methods=self.policy.methods or UNSAFE_METHODS)
+            overridden = base.derived[self] = base.overridden(self.policy).overridden(methods)
         return overridden
 
 

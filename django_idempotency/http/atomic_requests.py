@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Callable, Mapping
+from itertools import chain
 from typing import Any
 
 from django.db import connections
@@ -42,11 +43,11 @@ def transactions_of(
     found = {alias: blocks[0] if len(blocks) == 1 else None for alias, blocks in open_blocks.items() if blocks}
     # A batch may make a request for each of its items.
     is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
-    are_ours = found and is_own and current_claim.get() is None and callback and is_target(_find_wrapped(found))
+    are_ours = found and is_own and current_claim.get() is None and callback and is_target(_find_wrapped(open_blocks))
     return RequestTransactions(found if are_ours else {}, on_reopen)
 
 
-def _find_wrapped(blocks: Mapping[str, Any]) -> Any:
+def _find_wrapped(blocks: Mapping[str, list[Any]]) -> Any:
     """Return the view that Django has put into these blocks, or None if it has not opened them.
 
     Only the stack can tell: a batch may set the ``resolver_match`` of its items, which would then commit its block.
@@ -55,7 +56,7 @@ def _find_wrapped(blocks: Mapping[str, Any]) -> Any:
     while frame := frame and frame.f_back:
         if frame.f_globals is vars(contextlib):  # atomic() is a ContextDecorator.
             variables = frame.f_locals
-            if "func" in variables and any(variables.get("self") is block for block in blocks.values() if block):
+            if "func" in variables and any(variables.get("self") is each for each in chain(*blocks.values())):
                 return variables["func"]
     return None
 

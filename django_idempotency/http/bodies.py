@@ -376,7 +376,10 @@ def _digest_upload(name: str, upload: Any) -> FileDigest:
             f"The file in {name!r} cannot be read from its start, so it cannot be compared with that of a retry. Look "
             "for an upload handler that keeps no file, or for a middleware or a decorator that closes the file."
         )
-    media_type = _normalize_media_type(upload.content_type, getattr(upload, "content_type_extra", None))
+    # A middleware may have added a plain File, as that of django-s3file does.
+    media_type = _normalize_media_type(
+        *(getattr(upload, each, None) for each in ("content_type", "content_type_extra"))
+    )
     return FileDigest(name, upload.name or "", media_type, sha256)
 
 

@@ -157,6 +157,7 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     replaced = cast("HttpResponse", response)
     replaced.status_code = new.status_code
     replaced.content = new.content
+    del replaced["Content-Encoding"]
     del replaced["Content-Length"]  # A server would cut the new content off there.
     if not new.has_header("Content-Type"):
         del replaced["Content-Type"]
@@ -166,7 +167,7 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
         else:
             replaced[name] = value
     _set_url(replaced)
-    if type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
+    if REPLAYED in new and type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
         return _convert(replaced, type(new))
     return _update_data(replaced) if hasattr(replaced, "data") else replaced
 

@@ -125,7 +125,8 @@ def _prevent_saving(session: SessionBase) -> None:
 
     def is_empty_if_changed() -> bool:
         # Other middleware asks too, such as a subclass of SessionMiddleware.
-        is_asked_by_django = sys._getframe(1).f_code is SessionMiddleware.process_response.__code__  # noqa: SLF001
+        # Not by its code, which Datadog replaces.
+        is_asked_by_django = sys._getframe(1).f_globals.get("__name__") == SessionMiddleware.__module__  # noqa: SLF001
         if is_asked_by_django and settings.SESSION_SAVE_EVERY_REQUEST and not session.modified:
             raise AttributeError("SessionMiddleware takes this for a request without a session.")
         return is_empty()

@@ -18,16 +18,16 @@ from .transactions import cannot_commit, send_past_wrappers
 
 logger = logging.getLogger("django_idempotency")
 
-_LASTS = re.compile(r"\s*(RESET|SET(?!\s+(LOCAL|TRANSACTION|CONSTRAINTS)\b)|SELECT\s+set_config)\b", re.IGNORECASE)
-"""A statement that changes a setting beyond its transaction."""
+# Not SET: the project may have rolled one back on purpose, and django-tenants remembers what it has sent.
+_RESET = re.compile(r"\s*RESET\s[^;]*(;\s*RESET\s[^;]*)*(;\s*)?", re.IGNORECASE)
 
 
 class Resets:
-    """Notes such statements, to repeat them after a rollback."""
+    """Notes each ``RESET``, to repeat it after the transactions."""
 
     def __init__(self) -> None:
         self._watched: list[BaseDatabaseWrapper] = []
-        self._noted: list[tuple[BaseDatabaseWrapper, str, Any]] = []
+        self._noted: list[tuple[BaseDatabaseWrapper, str]] = []
 
     def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
         self.stop_watching()
@@ -41,18 +41,16 @@ class Resets:
             self._watched.pop().execute_wrappers.remove(self._note)
 
     def repeat(self) -> None:
-        for connection, sql, params in self._noted:
+        for connection, sql in self._noted:
             if not cannot_commit(connection):  # Otherwise, the settings end with the connection or its transaction.
                 try:
-                    send_past_wrappers(connection, sql, params)
+                    send_past_wrappers(connection, sql)
                 except DatabaseFailure:
                     logger.exception("A setting of a connection could not be reset, so the connection is closed.")
                     connection.close()
 
     def _note(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
         result = execute(sql, params, many, context)
-        connection = context["connection"]
-        text = sql.as_string(connection.connection) if hasattr(sql, "as_string") else str(sql)
-        if not many and all(map(_LASTS.match, text.rstrip("; \n").split(";"))):
-            self._noted.append((connection, text, params))
+        if isinstance(sql, str) and _RESET.fullmatch(sql):
+            self._noted.append((context["connection"], sql))
         return result

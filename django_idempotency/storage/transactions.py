@@ -210,7 +210,7 @@ def finding_savepoint(connection: BaseDatabaseWrapper) -> Iterator[None]:
         raise BrokenTransaction from error
 
 
-def send_past_wrappers(connection: Any, statement: str, params: Any = None) -> None:
+def send_past_wrappers(connection: Any, statement: str) -> None:
     """Run a statement that no code of the project notices: it could run others after it, and break a transaction."""
     with connection.wrap_database_errors, connection.connection.cursor() as cursor:
-        cursor.execute(statement, params)
+        cursor.execute(statement)

@@ -133,6 +133,22 @@ def test_a_dispatch_that_skips_the_mixin_runs_no_request_with_a_key(site):
     assert site.send(None).status_code == 201
 
 
+def test_a_dispatch_may_run_the_checks_before_it_calls_the_mixin(site):
+    class Charge(IdempotencyMixin, APIView):
+        def dispatch(self, request):
+            self.request = self.initialize_request(request)
+            self.initial(self.request)
+            return super().dispatch(request)
+
+        def post(self, request):
+            return Response({"memo": effect().memo}, status=201)
+
+    site.add(Charge.as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert rows() == 1
+
+
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
 def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_released(
     site, mode, case, in_atomic_requests

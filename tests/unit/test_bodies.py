@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
+from django.core.files.base import ContentFile
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import RawPostDataException
 from django.test import AsyncRequestFactory, RequestFactory
@@ -230,6 +231,15 @@ def test_no_more_parts_are_parsed_than_django_takes(settings):
     nameless = b"--b\r\nContent-Disposition:; filename=a\r\n\r\n\r\n"
     bodies = [post(field + nameless * n + b"--b--", "multipart/form-data; boundary=b") for n in (1, 2)]
     assert [isinstance(read_body(each), MultipartBody) for each in bodies] == [True, False]
+
+
+def test_a_middleware_may_add_a_plain_file_to_a_form():
+    def with_file(content):
+        request = upload([("title", "a")])
+        request.FILES["page"] = ContentFile(content, name="page.pdf")
+        return request
+
+    assert print_of(with_file(b"1")) == print_of(with_file(b"1")) != print_of(with_file(b"2"))
 
 
 class KeptElsewhere(FileUploadHandler):

@@ -169,3 +169,10 @@ def test_an_unknown_field_is_answered_with_the_nearest(field, hint):
 def test_fields_of_a_decorator_are_validated_as_well():
     with pytest.raises(PolicyError, match="lease must be at least"):
         build_policy(None, {"lease": timedelta(0)})
+
+
+def test_rules_that_replace_others_keep_their_headers():
+    """They may tell tenants apart."""
+    shared = IdempotencyPolicy(fingerprint=FingerprintRules(headers=["X-Tenant"]))
+    built = build_policy(shared, {"fingerprint": FingerprintRules(exclude=["sent_at"])})
+    assert built.fingerprint == FingerprintRules(exclude=["sent_at"], headers=["X-Tenant"])
