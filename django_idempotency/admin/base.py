@@ -8,7 +8,7 @@ from django.conf import settings
 from django.contrib import admin
 from django.contrib.auth import get_user_model
 from django.core.exceptions import PermissionDenied
-from django.db import Error as DatabaseFailure, connection, router, transaction
+from django.db import Error as DatabaseFailure, connection, transaction
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -73,7 +73,7 @@ def databases_of(request: Any) -> tuple[str, ...]:
                     raise
                 request.idempotency_databases[alias] = error
     if not request.idempotency_databases:
-        raise PermissionDenied
+        raise PermissionDenied("The database of the keys has other staff, so it is taken for that of another tenant.")
     return tuple(request.idempotency_databases)
 
 
@@ -97,9 +97,10 @@ def database_of(request: HttpRequest) -> str:
 
 
 def _has_other_users(alias: str, user: Any) -> bool:
-    model: Any = get_user_model()
-    if user._state.db == alias or not router.allow_migrate_model(alias, model):
+    # The router is not asked whether users belong there: that of tenants may say no for all but the present one.
+    if user._state.db == alias:
         return False
+    model: Any = get_user_model()
     users = staff = model._base_manager.using(alias)
     if any(field.name == "is_staff" for field in model._meta.fields):
         staff = users.filter(is_staff=True)  # Customers may be copied there, for foreign keys.

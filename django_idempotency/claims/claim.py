@@ -218,7 +218,8 @@ class Claim:
         finally:
             current_claim.set(self._outer)
             self.leftovers.stop_watching(has_failed=bool(self.ended or raised))
-            self.resets.repeat()
+            if self.ended or raised:
+                self.resets.repeat()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:

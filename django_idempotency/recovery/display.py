@@ -67,15 +67,20 @@ def describe_scope(key: IdempotencyKey) -> str:
 def describe_caller(key: IdempotencyKey) -> str:
     """Return ``user 5``."""
     caller = unquote(key.scope.partition(" ")[0])
-    kind, colon, number = caller.partition(":")
+    kind, _colon, number = caller.partition(":")
     try:
         model = apps.get_model(kind)
     except (LookupError, ValueError):
-        return f"{Truncator(kind).chars(13)}:{Truncator(number).chars(9)}" if colon else Truncator(caller).chars(9)
+        return _shorten(caller)
     # The row of an API key may stand in for a user, and its primary key may be the secret.
-    user, slash, credential = number.partition("/") if hasattr(model, "USERNAME_FIELD") else ("", "", number)
-    shown = f"{user}{slash}{Truncator(credential).chars(9)}"
+    user, slash, credential = number.partition("/")
+    shown = f"{user}{slash}{_shorten(credential)}" if hasattr(model, "USERNAME_FIELD") else Truncator(number).chars(9)
     return f"{model._meta.verbose_name} {shown}"  # noqa: SLF001 - documented
+
+
+def _shorten(identifier: str) -> str:
+    kind, colon, value = identifier.partition(":")
+    return f"{Truncator(kind).chars(13)}:{Truncator(value).chars(9)}" if colon else Truncator(identifier).chars(9)
 
 
 def describe_request(key: IdempotencyKey) -> str:

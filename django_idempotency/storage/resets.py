@@ -20,6 +20,7 @@ logger = logging.getLogger("django_idempotency")
 
 # Not SET: the project may have rolled one back on purpose, and django-tenants remembers what it has sent.
 _RESET = re.compile(r"\s*RESET\s[^;]*(;\s*RESET\s[^;]*)*(;\s*)?", re.IGNORECASE)
+_SET = re.compile(r"(^|;)\s*SET\s|set_config", re.IGNORECASE)
 
 
 class Resets:
@@ -53,4 +54,6 @@ class Resets:
         result = execute(sql, params, many, context)
         if isinstance(sql, str) and _RESET.fullmatch(sql):
             self._noted.append((context["connection"], sql))
+        elif self._noted and _SET.search(str(sql)):
+            self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.
         return result

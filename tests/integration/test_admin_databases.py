@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from django.contrib.auth.models import User
 from django.db import connections
+from django.test import override_settings
 
 from tests.support.laboratory import LaboratoryFile
 from tests.support.records import claim
@@ -95,6 +98,8 @@ def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superus
     assert shown() == theirs, "customers may be copied there"
     User.objects.using(theirs).update(is_staff=True)
     assert shown() == "default"
+    with override_settings(DATABASE_ROUTERS=[Mock(["allow_migrate"], allow_migrate=lambda *_, **__: False)]):
+        assert shown() == "default", "the router of tenants may migrate only the present one"
     User.objects.using(theirs).update(password=me.password)
     assert shown() == theirs, "the same people are in both"
     User.objects.using(theirs).update(username="another")

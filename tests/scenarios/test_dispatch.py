@@ -182,3 +182,24 @@ def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_rele
             assert (site.send(body={"status": status}).status_code, rows()) == (status or 500, 0)
             assert run("SELECT current_setting('shop.tenant', true)") == ("",)
             assert connection.execute_wrappers == []
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site):
+    """After RESET ROLE, the connection would have more rights than before."""
+
+    class Charge(IdempotencyMixin, APIView):
+        def post(self, request):
+            return Response({}, status=400)
+
+        def finalize_response(self, request, response):
+            cursor.execute("RESET shop.role")
+            cursor.execute("SET shop.role = 'limited'")
+            return super().finalize_response(request, response)
+
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        cursor.execute("SET shop.role = 'limited'")
+        assert site.send().status_code == 400
+        cursor.execute("SHOW shop.role; RESET shop.role")
+        assert cursor.fetchone() == ("limited",)
