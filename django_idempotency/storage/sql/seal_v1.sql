@@ -20,7 +20,7 @@ DECLARE
     ignored text;
 BEGIN
     IF p_durable THEN
-        -- An answered request must survive a crash of the server. Whether it waits for a standby is the operator's choice.
+        -- An answered request must survive a crash of the server. The operator decides about standbys.
         IF current_setting('synchronous_commit') = 'off' THEN
             ignored := set_config('synchronous_commit', 'on', true);
         END IF;
