@@ -18,13 +18,20 @@ from .transactions import cannot_commit, send_past_wrappers
 
 logger = logging.getLogger("django_idempotency")
 
-# Not SET: the project may have rolled one back on purpose, and django-tenants remembers what it has sent.
-_RESET = re.compile(r"\s*RESET\s[^;]*(;\s*RESET\s[^;]*)*(;\s*)?", re.IGNORECASE)
-_SET = re.compile(r"(^|;)\s*SET\s|set_config", re.IGNORECASE)
+# No SET of a value: the project may have rolled one back on purpose, and django-tenants remembers what it has sent.
+_RESET = re.compile(
+    r"""\s*(
+        RESET \s [^;]*
+        | SET \s+ (SESSION\s+)? [\w."]+ (\s+TO\s+ | \s*=\s*) (DEFAULT | '') \s*
+        | SELECT \s+ set_config \( \s* '[\w.]+' \s*,\s* ('' | NULL) \s*,\s* false \s* \) \s*
+    )""",
+    re.IGNORECASE | re.VERBOSE,
+)
+_SETTING = re.compile(r"(^|;)\s*(RE)?SET\s|set_config", re.IGNORECASE)
 
 
 class Resets:
-    """Notes each ``RESET``, to repeat it after the transactions."""
+    """Notes each statement that resets a setting, to repeat it after the transactions."""
 
     def __init__(self) -> None:
         self._watched: list[BaseDatabaseWrapper] = []
@@ -51,9 +58,21 @@ class Resets:
                     connection.close()
 
     def _note(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        connection = context["connection"]
+        if many:
+            return execute(sql, params, many, context)
+        if cannot_commit(connection):  # The statement will fail. Without a key, there might be no transaction.
+            self._read(connection, sql, params)
+            return execute(sql, params, many, context)
         result = execute(sql, params, many, context)
-        if isinstance(sql, str) and _RESET.fullmatch(sql):
-            self._noted.append((context["connection"], sql))
-        elif self._noted and _SET.search(str(sql)):
-            self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.
+        self._read(connection, sql, params)
         return result
+
+    def _read(self, connection: Any, sql: Any, params: Any) -> None:
+        if not isinstance(sql, str) or not _SETTING.search(sql):
+            return
+        statements = connection.ops.compose_sql(sql, params).strip().removesuffix(";").split(";")
+        if all(map(_RESET.fullmatch, statements)):
+            self._noted += [(connection, each) for each in statements]
+        else:
+            self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.

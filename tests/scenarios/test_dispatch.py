@@ -185,6 +185,31 @@ def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_rele
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_so_does_one_that_is_reset_in_another_way(site, case):
+    class Charge(IdempotencyMixin, APIView):
+        def post(self, request):
+            transaction.set_rollback(request.data["is_broken"])
+            return Response({}, status=400)
+
+        def finalize_response(self, request, response):
+            cursor.execute(*request.data["reset"])
+            return super().finalize_response(request, response)
+
+    for reset, is_broken in (
+        (["SET shop.tenant TO DEFAULT;"], False),
+        (["RESET ROLE; SET shop.tenant = %s", [""]], False),
+        (["SELECT set_config(%s, %s, false)", ["shop.tenant", None]], False),
+        (["RESET shop.tenant"], True),
+    ):
+        with case(reset[0]), connection.cursor() as cursor:
+            site.add(Charge.as_view())
+            cursor.execute("SET shop.tenant = 'acme'")
+            site.send(body={"reset": reset, "is_broken": is_broken})
+            cursor.execute("SHOW shop.tenant; RESET shop.tenant")
+            assert cursor.fetchone() == ("",)
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
 def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site):
     """After RESET ROLE, the connection would have more rights than before."""
 
