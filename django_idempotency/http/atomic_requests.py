@@ -32,7 +32,8 @@ def transactions_of(
     :param is_target: returns whether the view that Django has found for the URL leads to the protected one. Otherwise,
         another view calls it, whose transaction undoes both.
     """
-    callback = getattr(getattr(request, "resolver_match", None), "func", None)
+    match = getattr(request, "resolver_match", None)
+    callback = getattr(match, "func", None)
     opted_out = getattr(callback, _OPTED_OUT, ())
     # Django opens the transaction on its first alias last, so that it commits first.
     open_blocks = {
@@ -43,12 +44,13 @@ def transactions_of(
     found = {alias: blocks[0] if len(blocks) == 1 else None for alias, blocks in open_blocks.items() if blocks}
     # A batch may make a request for each of its items.
     is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
-    are_ours = found and is_own and current_claim.get() is None and callback and is_target(_find_wrapped(open_blocks))
+    may_be_ours = found and is_own and current_claim.get() is None and callback
+    are_ours = may_be_ours and is_target(_find_wrapped(open_blocks, match))
     return RequestTransactions(found if are_ours else {}, on_reopen)
 
 
-def _find_wrapped(blocks: Mapping[str, list[Any]]) -> Any:
-    """Return the view that Django has put into these blocks, or None if it has not opened them.
+def _find_wrapped(blocks: Mapping[str, list[Any]], match: object) -> Any:
+    """Return the view that Django has put into these blocks, or None if it has not opened them for this ``match``.
 
     Only the stack can tell: a batch may set the ``resolver_match`` of its items, which would then commit its block.
     """
@@ -57,7 +59,8 @@ def _find_wrapped(blocks: Mapping[str, list[Any]]) -> Any:
         if frame.f_globals is vars(contextlib):  # atomic() is a ContextDecorator.
             variables = frame.f_locals
             if "func" in variables and any(variables.get("self") is each for each in chain(*blocks.values())):
-                return variables["func"]
+                matches = [getattr(each, "resolver_match", None) for each in variables["args"][:1]]
+                return variables["func"] if any(each is match for each in matches) else None
     return None
 
 

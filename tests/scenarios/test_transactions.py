@@ -1102,16 +1102,18 @@ def test_a_batch_that_resolves_its_items_itself_is_refused_with_a_key(site, in_a
 
 
 def test_nor_does_its_first_item_commit_the_transaction_of_the_batch(site, in_atomic_requests):
-    def batch(request):
+    inner = function(Handling(answers()), {})
+
+    def batch(request):  # It refers to the view of its item as a decorator would.
         effect("of the batch")
         item = RequestFactory().post("/item/", headers={"Idempotency-Key": "k"})
         item.user, item.resolver_match = request.user, resolve("/item/")
-        item.resolver_match.func(item)
+        inner(item)
         raise PermissionDenied
 
     in_atomic_requests()
     site.add(batch)
-    site.add(function(Handling(answers()), {}), "item")
+    site.add(inner, "item")
     assert (site.send(None).status_code, rows()) == (500, 0)
 
 
