@@ -8,6 +8,7 @@ the driver that its own thread holds.
 
 from __future__ import annotations
 
+import gc
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -43,9 +44,13 @@ class Leftovers:
 
         :param own_blocks: how many blocks the claim has opened since ``watch``.
         """
-        is_open = any(len(each.atomic_blocks) > depth + own_blocks for each, depth in self._depths.items())
-        if is_open and error is not None:
+        if error is not None and self._has_open_block(own_blocks):
             traceback.clear_frames(error.__traceback__)  # Not always, because reports of errors show the variables.
+        if self._has_open_block(own_blocks):
+            gc.collect()  # An object may keep a generator of its own method, which keeps the object.
+
+    def _has_open_block(self, own_blocks: int) -> bool:
+        return any(len(each.atomic_blocks) > depth + own_blocks for each, depth in self._depths.items())
 
     def stop_watching(self, *, has_failed: bool) -> None:
         """:param has_failed: no stream of a response reads from the cursors any more."""

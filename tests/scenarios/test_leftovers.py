@@ -124,6 +124,21 @@ def test_nor_does_it_keep_the_block_of_a_phase_open(site):
     assert (site.send().status_code, rows(), records()) == (404, 0, 0)
 
 
+def test_nor_if_it_is_in_a_cycle(site):
+    class Export:
+        def __init__(self):
+            self.lines = self.read()
+
+        def read(self):
+            with transaction.atomic():
+                yield str(effect().pk)
+
+    export = operation("leftovers.export")(lambda op: op.finish(lambda: next(Export().lines)))
+    site.add(viewset(lambda call: export(), {"mode": IdempotencyMode.PHASED}))
+    assert (site.send().status_code, connection.in_atomic_block) == (500, False)
+    assert (rows(), records()) == (0, 0)
+
+
 def test_a_phase_that_leaves_a_block_open_sends_no_success(site):
     """Django would end that block instead of the transaction of the phase."""
 
