@@ -44,7 +44,7 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
         if any(_is_marked(handler) for handler in handlers):
             yield Fault(view.name, "is marked by @idempotent", _FOR_PLAIN_VIEWS)
         return
-    if plain.find_protections(view):
+    if plain.find_protections(view) or any(_has_plain_protection(handler) for *_, handler in find_handlers(view)):
         yield Fault(view.name, "is decorated with idempotent_view", _FOR_API_VIEWS)
     protected = issubclass(cls, IdempotencyMixin)
     for _, name, handler in find_handlers(view):
@@ -115,6 +115,10 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
 
 def _is_marked(handler: Any) -> bool:
     return any(isinstance(own_attribute(layer, "idempotency_mark"), Mark) for layer in layers_of(handler))
+
+
+def _has_plain_protection(handler: Any) -> bool:
+    return any(own_attribute(layer, "idempotency_origin") for layer in layers_of(handler))
 
 
 def _is_api_view(cls: Any) -> bool:

@@ -520,6 +520,12 @@ class TestNotInForce:
         )
         assert "E020" in ids(of_views(cls.as_view()))
 
+    def test_the_decorator_of_plain_views_below_api_view(self, of_views):
+        pay = api_view(["POST"])(idempotent_view(endpoint="pay")(lambda request: Response()))
+        (message,) = of_views(pay)
+        assert ids([message]) == {"E020"}
+        assert "idempotent from django_idempotency.drf" in message.hint
+
     def test_one_class_on_many_routes_is_reported_once(self, of_views):
         view = marked((APIView,)).as_view()
         assert len(of_views(view, bare(view), polite(view), view)) == 1
