@@ -300,7 +300,11 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
 
 
 def _definition_of(record: Record) -> Definition | None:
-    return load_operations().get(record.progress.operation) if record.progress else None
+    if record.progress is None:
+        return None
+    if record.progress.operation not in load_operations():
+        _load_views()  # The first attempt may have failed in an outage.
+    return registry.get(record.progress.operation)
 
 
 @cache

@@ -165,6 +165,21 @@ class TestHowMuch:
         settings.ROOT_URLCONF = "urls_with_operation"
         assert "tests.beside_a_view" in sweeping.load_operations.__wrapped__()
 
+    def test_views_that_could_not_be_imported_are_tried_again(self, settings, tmp_path, monkeypatch, no_operations):
+        (tmp_path / "urls_with_query.py").write_text(
+            "from django.conf import settings\n"
+            "from django_idempotency.operations import operation\n"
+            "assert settings.DATABASE_IS_UP\n"
+            "checkout = operation('tests.after_an_outage', max_response_bytes=7)(lambda op: None)\n"
+            "urlpatterns = []\n"
+        )
+        monkeypatch.syspath_prepend(tmp_path)
+        settings.ROOT_URLCONF, settings.DATABASE_IS_UP = "urls_with_query", False
+        assert "tests.after_an_outage" not in sweeping.load_operations.__wrapped__()
+        settings.DATABASE_IS_UP = True
+        claim = sweeping.build_claim(Mock(), Mock(progress=Mock(operation="tests.after_an_outage")))
+        assert claim.policy.max_response_bytes == 7
+
     def test_the_language_of_a_caller_stays(self):
         with translation.override("de"):
             sweep()
