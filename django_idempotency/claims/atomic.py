@@ -14,13 +14,13 @@ from typing import NoReturn
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..core.errors import BrokenTransaction, OutcomeUnknown, StoreUnavailable, TransactionConflict
+from ..core.errors import BrokenTransaction, OutcomeUnknown, StoreUnavailable, TransactionConflict, without_arguments
 from ..core.outcome_rules import Decision
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
-from ..storage.errors import error_class, without_arguments
+from ..storage.errors import error_class
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back

@@ -186,3 +186,17 @@ class BrokenTransaction(IdempotencyError):
     slug = "broken-transaction"
     title = "The request failed and left nothing behind"
     detail = "The server met an error inside its database transaction. Nothing was kept, and the key is free."
+
+
+def without_arguments(error: BaseException) -> BaseException:
+    """Return ``error`` without its traceback, to be raised again.
+
+    Error reports show the variables of each frame, also for the errors that led to it. One of these is a body.
+    """
+    seen: set[int] = set()
+    each: BaseException | None = error
+    while each is not None and id(each) not in seen:
+        seen.add(id(each))
+        each.__traceback__ = None
+        each = each.__cause__ or each.__context__
+    return error

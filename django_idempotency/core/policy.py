@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from functools import cached_property
 from typing import Any
 
+from .errors import without_arguments
 from .fingerprint import FingerprintRules
 from .headers import PACKED
 from .outcome_rules import OutcomeRules
@@ -204,8 +205,8 @@ class ResolvedPolicy:
             return replace(stored, body=None)
         try:
             return replace(stored, body=_bytes(self.body_codec.unpack(stored.body), "unpack"))
-        except Exception:  # The codec may have lost its keys.
-            logger.exception("A recorded body could not be unpacked.")
+        except Exception as error:  # The codec may have lost its keys.
+            logger.exception("A recorded body could not be unpacked.", exc_info=without_arguments(error))
             return replace(stored, body=None)
 
 

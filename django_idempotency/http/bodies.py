@@ -25,7 +25,7 @@ from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.encoding import force_str
 
-from ..core.errors import MalformedBody, MalformedKey
+from ..core.errors import MalformedBody, MalformedKey, without_arguments
 from ..core.fingerprint import (
     Body,
     EmptyBody,
@@ -38,7 +38,6 @@ from ..core.fingerprint import (
     digest_stream,
     looks_like_json,
 )
-from ..storage.errors import without_arguments
 
 _LARGEST_FORM = 1024 * 1024
 """The size of the largest form that is parsed here. Of a larger one, the bytes are compared: the view parses it too,

@@ -9,10 +9,9 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from ..core.errors import LoggableError, NeedsReview
+from ..core.errors import LoggableError, NeedsReview, without_arguments
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
-from ..storage.errors import without_arguments
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""

@@ -11,20 +11,6 @@ def error_class(error: BaseException) -> str:
     return type(error.__cause__ or error).__name__
 
 
-def without_arguments(error: BaseException) -> BaseException:
-    """Return ``error`` without its traceback, to be raised again.
-
-    Error reports show the variables of each frame, also for the errors that led to it. One of these is a body.
-    """
-    seen: set[int] = set()
-    each: BaseException | None = error
-    while each is not None and id(each) not in seen:
-        seen.add(id(each))
-        each.__traceback__ = None
-        each = each.__cause__ or each.__context__
-    return error
-
-
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections

@@ -14,6 +14,7 @@ from django.db import IntegrityError, models, transaction
 from django.db.models import Case, Q, When
 from django.db.models.functions import Coalesce, Least
 
+from ..core.errors import without_arguments
 from ..core.progress import Progress
 from ..core.states import (
     ClaimAnswer,
@@ -28,7 +29,6 @@ from ..core.states import (
 )
 from ..models import IdempotencyKey
 from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
-from .errors import without_arguments
 
 
 class PortableStore:

@@ -15,10 +15,11 @@ from weakref import WeakSet
 
 from django.db import OperationalError, connections, transaction
 
+from ..core.errors import without_arguments
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
 from .base import NEVER, record_from, skip_unreadable
-from .errors import JUST_MOVING, sqlstate, transient_cause, without_arguments
+from .errors import JUST_MOVING, sqlstate, transient_cause
 from .round_trips import (
     awaits_begin,
     count_savepoints,

@@ -127,6 +127,16 @@ def test_nor_do_the_errors_that_have_led_to_that_of_a_codec(site):
     assert SECRET.format(7) not in shown
 
 
+def test_nor_does_the_log_of_a_body_that_was_unpacked_to_text(site, caplog):
+    codec = BodyCodec(pack=lambda body: body[::-1], unpack=lambda packed: packed[::-1].decode())
+    site.add(function(Handling(lambda call: Reply(201, SECRET.format(7))), {"body_codec": codec}))
+    assert (site.send().status_code, site.send().status_code) == (201, 410)
+    (logged,) = [record.exc_info for record in caplog.records if record.exc_info]
+    shown = ExceptionReporter(None, *logged).get_traceback_html()
+    assert "must return bytes" in shown
+    assert SECRET.format(7) not in shown
+
+
 def test_under_a_codec_the_commit_is_sent_without_the_body(site):
     """The server logs a statement that fails, whole: a COMMIT by itself has nothing to tell."""
     site.add(function(Handling(answers()), {"body_codec": PLAIN}))
