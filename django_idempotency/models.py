@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 from django.db import models
 from django.db.models import Q
-from django.utils.translation import gettext_lazy as _
+from django.utils.translation import gettext_lazy as _, pgettext_lazy
 
 from .core.request_outcomes import ENDPOINT_LENGTH
 from .core.states import State
@@ -21,16 +21,16 @@ class IdempotencyKey(models.Model):
 
     id = models.UUIDField(primary_key=True, editable=False)
     """A hash of scope and key."""
-    state = models.CharField(_("state"), max_length=16)
-    scope = models.TextField(_("scope"))
+    state = models.CharField(pgettext_lazy("idempotency", "state"), max_length=16)
+    scope = models.TextField(pgettext_lazy("idempotency", "scope"))
     """Whose key it is, and for which endpoint."""
-    key = models.CharField(_("key"), max_length=255)
-    fingerprint = models.BinaryField(_("fingerprint"))
+    key = models.CharField(pgettext_lazy("idempotency", "key"), max_length=255)
+    fingerprint = models.BinaryField(pgettext_lazy("idempotency", "fingerprint"))
     fingerprint_scheme = models.SmallIntegerField(_("fingerprint scheme"))
     """The version of the rules that made the fingerprint."""
-    mode = models.CharField(_("mode"), max_length=16)
+    mode = models.CharField(pgettext_lazy("idempotency", "mode"), max_length=16)
     owner_token = models.UUIDField(_("owner token"))
-    attempts = models.SmallIntegerField(_("attempts"), default=1)
+    attempts = models.SmallIntegerField(pgettext_lazy("idempotency", "attempts"), default=1)
     claimed_at = models.DateTimeField(_("claimed at"))
     lease_expires_at = models.DateTimeField(_("lease expires at"), null=True)
     sealed_at = models.DateTimeField(_("sealed at"), null=True)
@@ -39,14 +39,14 @@ class IdempotencyKey(models.Model):
     response_headers = models.JSONField(_("response headers"), null=True)
     response_body = models.BinaryField(_("response body"), null=True)
     """``None`` if the policy keeps no body, or if it was too large."""
-    operation = models.CharField(_("operation"), max_length=255, null=True)
-    parameters = models.JSONField(_("parameters"), null=True)
-    steps = models.JSONField(_("steps"), null=True)
+    operation = models.CharField(pgettext_lazy("idempotency", "operation"), max_length=255, null=True)
+    parameters = models.JSONField(pgettext_lazy("idempotency", "parameters"), null=True)
+    steps = models.JSONField(pgettext_lazy("idempotency", "steps"), null=True)
     """The result of each phase and call. ``None`` before the first one."""
     recovery_point = models.CharField(_("recovery point"), max_length=255, null=True)
     held_reason = models.TextField(_("held because"), null=True)
     held_at = models.DateTimeField(_("held since"), null=True)
-    sweeps = models.SmallIntegerField(_("sweeps"), default=0)
+    sweeps = models.SmallIntegerField(pgettext_lazy("idempotency", "sweeps"), default=0)
     sweep_after = models.DateTimeField(_("sweep after"), null=True)
     stale_after = models.FloatField(_("stale after"), null=True)
     """Seconds from the end of the lease until the claim is stale."""

@@ -10,7 +10,7 @@ from uuid import UUID
 from django import forms
 from django.contrib import messages
 from django.http import HttpRequest
-from django.utils.translation import gettext as _, gettext_lazy
+from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
 from ..core.documents import NotStorable, as_document
 from ..core.states import ClaimVersion, IdempotencyMode
@@ -32,7 +32,7 @@ class DecisionForm(forms.Form):
         widget=forms.HiddenInput, error_messages={"invalid": gettext_lazy("Open the page again.")}
     )
     reason = forms.CharField(
-        label=gettext_lazy("Reason"),
+        label=pgettext_lazy("idempotency", "Reason"),
         max_length=1000,
         widget=forms.Textarea(attrs={"rows": 3, "class": "vLargeTextField"}),
         help_text=gettext_lazy("The history of this key shows it to others."),
@@ -44,13 +44,13 @@ class DecisionForm(forms.Form):
 
 class ResponseForm(DecisionForm):
     status = forms.IntegerField(
-        label=gettext_lazy("Status"),
+        label=pgettext_lazy("idempotency", "Status"),
         min_value=decisions.STATUSES.start,
         max_value=decisions.STATUSES.stop - 1,
         help_text=gettext_lazy("For example 201 if the request took effect, 402 or 409 if it did not."),
     )
     body = forms.CharField(
-        label=gettext_lazy("Body"),
+        label=pgettext_lazy("idempotency", "Body"),
         required=False,
         strip=True,
         widget=forms.Textarea(attrs={"rows": 8, "class": "vLargeTextField"}),

@@ -10,7 +10,7 @@ from django.contrib.admin.utils import unquote
 from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.utils.translation import gettext as _
+from django.utils.translation import gettext as _, pgettext
 
 from ..core.errors import IdempotencyError
 from ..recovery.decisions import Refusal, Refused
@@ -97,13 +97,13 @@ class DecisionPages(KeyPages):
 
 def _facts(key: Any) -> list[tuple[str, Any]]:
     return [
-        (_("scope"), describe_scope(key)),
+        (pgettext("idempotency", "scope"), describe_scope(key)),
         (_("owner token"), key.owner_token),
-        (_("operation"), key.operation),
-        *((_("step"), step) for step in describe_steps(key)),
+        (pgettext("idempotency", "operation"), key.operation),
+        *((pgettext("idempotency", "step"), step) for step in describe_steps(key)),
         (_("held because"), key.held_reason),
         (_("held since"), key.held_at and format_time(key.held_at)),
-        (_("sweeps"), key.sweeps),
+        (pgettext("idempotency", "sweeps"), key.sweeps),
         (_("next sweep"), describe_next_sweep(key)),
     ]
 

@@ -10,7 +10,7 @@ from django.contrib.admin.utils import unquote
 from django.http import HttpRequest, HttpResponse
 from django.utils.html import format_html_join
 from django.utils.safestring import mark_safe
-from django.utils.translation import gettext as _, gettext_lazy, ngettext
+from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
 
 from ..core.headers import is_header_name
 from ..core.states import State
@@ -58,7 +58,7 @@ class SingleKeyPages(DecisionPages):
             shown = ["body_size" if name == "body" else name for name in shown if name != "fingerprint_hex"]
         return [(_("Technical details"), {"fields": shown, "classes": ["collapse"]})]
 
-    @admin.display(description=gettext_lazy("scope"))
+    @admin.display(description=pgettext_lazy("idempotency", "scope"))
     def scope_now(self, key: IdempotencyKey) -> str:
         return display.describe_scope(key)
 
@@ -66,7 +66,7 @@ class SingleKeyPages(DecisionPages):
     def lease_now(self, key: Any) -> str:
         return display.describe_lease(key)
 
-    @admin.display(description=gettext_lazy("steps"))
+    @admin.display(description=pgettext_lazy("idempotency", "steps"))
     def steps_so_far(self, key: IdempotencyKey) -> str:
         return format_html_join(mark_safe("<br>"), "{}", ((step,) for step in display.describe_steps(key)))
 
@@ -94,7 +94,7 @@ class SingleKeyPages(DecisionPages):
     def header_names(self, key: IdempotencyKey) -> str:
         return ", ".join(name for name, _value in key.response_headers or () if is_header_name(name))
 
-    @admin.display(description=gettext_lazy("fingerprint"))
+    @admin.display(description=pgettext_lazy("idempotency", "fingerprint"))
     def fingerprint_hex(self, key: IdempotencyKey) -> str:
         return bytes(key.fingerprint).hex()
 

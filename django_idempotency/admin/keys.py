@@ -19,7 +19,7 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.utils.functional import cached_property
-from django.utils.translation import gettext as _, gettext_lazy
+from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..core.states import State
 from ..models import IdempotencyKey
@@ -45,7 +45,7 @@ AT_MOST = 1000
 
 
 class StateFilter(admin.SimpleListFilter):
-    title = gettext_lazy("state")
+    title = pgettext_lazy("idempotency", "state")
     parameter_name = "state"
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
@@ -68,7 +68,7 @@ class StateFilter(admin.SimpleListFilter):
 
 
 class DatabaseFilter(admin.SimpleListFilter):
-    title = gettext_lazy("database")
+    title = pgettext_lazy("idempotency", "database")
     parameter_name = "db"
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
@@ -180,19 +180,19 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return KeyList
 
-    @admin.display(description=gettext_lazy("state"))
+    @admin.display(description=pgettext_lazy("idempotency", "state"))
     def state_now(self, key: Any) -> str:
         return str(ON_SCREEN[display.find_state(key)])
 
-    @admin.display(description=gettext_lazy("age"))
+    @admin.display(description=pgettext_lazy("idempotency", "age"))
     def age(self, key: Any) -> str:
         return display.format_duration(key.age)
 
-    @admin.display(description=gettext_lazy("request"))
+    @admin.display(description=pgettext_lazy("idempotency", "request"))
     def request(self, key: IdempotencyKey) -> str:
         return display.describe_request(key)
 
-    @admin.display(description=gettext_lazy("customer"))
+    @admin.display(description=pgettext_lazy("idempotency", "customer"))
     def caller(self, key: IdempotencyKey) -> str:
         return display.describe_caller(key)
 

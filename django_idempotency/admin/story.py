@@ -9,7 +9,7 @@ from http.client import responses
 from typing import Any
 
 from django.contrib.admin.models import LogEntry
-from django.utils.translation import gettext as _, gettext_lazy, ngettext
+from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
 from ..core.progress import StepKind
 from ..recovery.display import ON_SCREEN, find_state, format_time
@@ -64,7 +64,7 @@ _UNSAID = Verdict(
 )
 _DECLINED = Verdict(
     "good",
-    gettext_lazy("Declined"),
+    pgettext_lazy("idempotency", "Declined"),
     gettext_lazy("It didn't go through. To try again, please start from the beginning."),
 )
 _FAILED = Verdict(
@@ -123,7 +123,7 @@ def tell_story(key: Any) -> list[tuple[str, str]]:
 
 
 def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
-    yield key.claimed_at, _("Received")
+    yield key.claimed_at, pgettext("idempotency", "Received")
     if key.attempts > 1:
         yield None, ngettext("Taken over %d time", "Taken over %d times", key.attempts - 1) % (key.attempts - 1)
     for step in key.steps or ():

@@ -12,7 +12,7 @@ from django.apps import apps
 from django.utils import timezone
 from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
-from django.utils.translation import gettext as _, gettext_lazy, ngettext
+from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
 from ..core.progress import StepKind
 from ..core.scope import endpoint_of
@@ -21,9 +21,9 @@ from ..models import IdempotencyKey
 from .decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
-    "in flight": gettext_lazy("running"),
-    "sealed": gettext_lazy("answered"),
-    "expired": gettext_lazy("expired"),
+    "in flight": pgettext_lazy("idempotency", "running"),
+    "sealed": pgettext_lazy("idempotency", "answered"),
+    "expired": pgettext_lazy("idempotency", "expired"),
     "stale": gettext_lazy("worker gone"),
     "held": gettext_lazy("outcome unknown"),
     "needs review": gettext_lazy("needs a decision"),
@@ -45,7 +45,10 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
         if step.get("kind") != StepKind.CALL.value:
             yield _("%s: done") % name
             continue
-        outcome = _("declined") if step.get("declined") else _("answered") if step.get("done") else _("no answer")
+        if step.get("declined"):
+            outcome = pgettext("idempotency", "declined")
+        else:
+            outcome = pgettext("idempotency", "answered") if step.get("done") else _("no answer")
         parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]
         if sends := step.get("sends"):
             parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)

@@ -85,3 +85,10 @@ def test_what_the_dashboard_needs_is_installed(installed_wheel: Path) -> None:
         "templates/admin/django_idempotency/idempotencykey/dashboard.html",
     ):
         assert (installed_wheel / "django_idempotency" / path).is_file()
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_single_word_has_a_context(language: str) -> None:
+    """Django merges the catalogues of all apps. Our "state" would replace that of a project's addresses."""
+    said = said_by(PACKAGE / f"locale/{language}/LC_MESSAGES/django.mo")
+    assert [each for each in said if isinstance(each, str) and each.isalpha()] == ["Home"]  # as in Django's admin

@@ -19,7 +19,7 @@ from django.utils import timezone
 from django.utils.formats import date_format, number_format
 from django.utils.html import escape
 from django.utils.safestring import mark_safe
-from django.utils.translation import gettext as _, gettext_lazy
+from django.utils.translation import gettext as _, gettext_lazy, pgettext
 
 from ...monitoring.gauges import ClaimsInFlight
 from ...recovery.display import format_duration, format_time
@@ -218,7 +218,7 @@ def format_number(n: float) -> str:
 
 
 def format_percent(part: float | None) -> str:
-    return _("none") if part is None else _("%s %%") % number_format(round(part * 100, 1), 1)
+    return pgettext("idempotency", "none") if part is None else _("%s %%") % number_format(round(part * 100, 1), 1)
 
 
 def _format_seconds(n: float) -> str:
