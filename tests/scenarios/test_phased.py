@@ -155,7 +155,7 @@ def test_headers_of_the_answer_are_sent_each_time(site):
 
     def handler(call):
         answer = create()
-        return Reply(answer.status, answer.data, {"Location": "/wrong/"})
+        return Reply(answer.status, answer.data, {"Location": "/wrong/", "Content-Encoding": "gzip"})
 
     put_up(site, function, handler)
     first = site.send()

@@ -197,6 +197,12 @@ class TestRepresentations:
             assert (again.content, again.headers["Content-Type"]) == (first.content, first.headers["Content-Type"])
         assert handler.entered == 1
 
+    def test_beside_a_suffix_it_is_a_parameter(self, site):
+        """The suffix chooses the renderer, so the view may read the parameter for something else."""
+        site.urlpatterns += format_suffix_patterns([path("exports", viewset(Handling(answers()), {}))])
+        assert site.send(to="/exports.json?format=csv").status_code == 201
+        assert problem(site.send(to="/exports.json?format=pdf")) == "key-reused"
+
     def test_what_is_only_called_a_format_is_a_parameter(self, site):
         """The view negotiates by something else."""
 
