@@ -14,7 +14,8 @@ from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 from django.utils.module_loading import import_string
 
-from ..core.policy import ResolvedPolicy
+from ..conf import current
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..http.inspection import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
@@ -164,29 +165,45 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
                 "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user.",
                 protection.view,
             )
-        elif "host" not in policy.fingerprint.headers:
-            yield found(
-                "W042",
-                "The project distinguishes hosts, and the keys of this view do not. If hosts are tenants, a user could "
-                "get the response of one tenant on the host of another.",
-                "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user, or refuse keys "
-                "from another host by FingerprintRules(headers=['Host']). If all hosts are one service, silence this "
-                "check.",
-                protection.view,
-            )
+        elif not _compares_host(policy):
+            yield _warn_of_hosts(protection.view)
+    defaults = current().resolve(IdempotencyPolicy())
+    # The protected views may be in the URLconfs of the hosts, where no check looks.
+    if not protections and _has_other_urlconfs() and defaults.scope in GENERIC and not _compares_host(defaults):
+        yield _warn_of_hosts("IDEMPOTENCY")
+
+
+def _compares_host(policy: ResolvedPolicy) -> bool:
+    return "host" in policy.fingerprint.headers
+
+
+def _warn_of_hosts(where: str) -> CheckMessage:
+    return found(
+        "W042",
+        "The project distinguishes hosts, and these keys do not. If hosts are tenants, a user could get the response "
+        "of one tenant on the host of another.",
+        "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user, or refuse keys from "
+        "another host by FingerprintRules(headers=['Host']). If all hosts are one service, silence this check.",
+        where,
+    )
+
+
+def _has_other_urlconfs() -> bool:
+    sources = (source for middleware in _middleware() for source in _sources(middleware))
+    return hasattr(django_settings, "ROOT_HOSTCONF") or any(".urlconf = " in source for source in sources)
 
 
 def _distinguishes_hosts() -> bool:
     has_sites = apps.is_installed("django.contrib.sites") or _SITES in django_settings.MIDDLEWARE
     return (
-        hasattr(django_settings, "ROOT_HOSTCONF")
+        _has_other_urlconfs()
         or (has_sites and not getattr(django_settings, "SITE_ID", None))
         or any(_ASKS_HOST.search(source) for middleware in _middleware() for source in _sources(middleware))
     )
 
 
 _SITES = "django.contrib.sites.middleware.CurrentSiteMiddleware"
-_ASKS_HOST = re.compile(r"""\.(urlconf|tenant) = |\.get_host\(|HTTP_HOST|headers(\.get\(|\[)["'][Hh]ost""")
+_ASKS_HOST = re.compile(r"""\.tenant = |\.get_host\(|HTTP_HOST|headers(\.get\(|\[)["'][Hh]ost""")
 
 
 def _sources(middleware: Any) -> Iterator[str]:

@@ -996,6 +996,13 @@ class TestProjects:
         finally:
             settings.DATABASES.get("other", {})["ENGINE"] = settings.DATABASES["default"]["ENGINE"]
 
+    def test_hosts_whose_views_are_in_other_urlconfs(self, of_views, settings):
+        assert of_views() == []
+        settings.ROOT_HOSTCONF = "shop.hosts"
+        assert ids(of_views()) == {"W042"}
+        settings.IDEMPOTENCY = {"FINGERPRINT": FingerprintRules(headers=["Host"])}
+        assert of_views() == []
+
     @pytest.mark.parametrize(
         "how",
         [
