@@ -22,7 +22,7 @@ from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
 from ..storage.errors import error_class
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
-from ..storage.transactions import cannot_commit, has_lost_session, is_begun, require_commit
+from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
 from .transactions import Block, run_dropped_hooks
 
@@ -178,10 +178,10 @@ class TransactionalClaim(Claim):
         self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved
-        if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
-            return None
-        if is_refusal and self._trouble.errors:
+        if decision is Decision.SEAL and self._trouble.errors and (is_refusal or result.exception is not None):
             logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
+            decision = Decision.RELEASE
+        if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
             return None
         if is_broken:
             self.undo_writes()
@@ -189,9 +189,10 @@ class TransactionalClaim(Claim):
         self._notice_trouble()
         self._require_session()
         self._require_unbroken(result)  # A stream or a codec may have used another database.
-        if self.transactions.has_inner_block(self.store.alias, self.savepoint):
+        is_reading = any(map(is_busy, self.transactions.connections))
+        if is_reading or self.transactions.has_inner_block(self.store.alias, self.savepoint):
             logger.error(
-                "%s: an atomic() block of the view is still open, perhaps in a generator that it streams.",
+                "%s: an atomic() block or a query of the view is still open, perhaps in a generator that it streams.",
                 self.row.id,
             )
             result.discard()

@@ -71,7 +71,7 @@ class OutcomeRules:
     def decision(self, status: int, exception: BaseException | None = None, judged_as: int | None = None) -> Decision:
         """Decide on a response by its status, and by the exception that it was made from, if any.
 
-        :param judged_as: a status that says more than that of the response. One that the exception has says most.
+        :param judged_as: a status that says more than those of the response and of the exception.
         """
         if self.decide is not None:
             decided = self.decide(status, exception)
@@ -81,9 +81,10 @@ class OutcomeRules:
             if cls in self.by_exception:
                 return self.by_exception[cls]
         declared = getattr(exception, "status_code", None)
-        judged = declared if isinstance(declared, int) else judged_as or status
+        own = declared if isinstance(declared, int) else None
+        judged = judged_as or own or status
         # The status of an exception's response was chosen by the exception handler, and not by the view.
-        for each in (status, judged) if exception is None else (judged,):
+        for each in (status if exception is None else own or judged, judged):
             if each in self.by_status:
                 return self.by_status[each]
         if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:

@@ -67,6 +67,14 @@ def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedRespo
     return policy.pack(RecordedResponse(response.status_code, (*_select_headers(response, policy), *notes), body))
 
 
+def capture_without_body(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedResponse:
+    return RecordedResponse(response.status_code, _select_headers(response, policy), None)
+
+
+def is_event_stream(response: HttpResponseBase) -> bool:
+    return response.streaming and response.get("Content-Type", "").startswith("text/event-stream")
+
+
 def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
     """Return the recorded response to a retry, with the header ``Idempotent-Replayed``.
 
@@ -253,11 +261,16 @@ def _judge(response: HttpResponseBase, exception: BaseException | None) -> int |
     """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
-    if exception is not None:
-        known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
-        # Some projects send every error with status 200, and a code in the body.
-        return 500 if known is None and response.status_code < 400 else known
-    return 503 if 400 <= response.status_code < 500 and response.has_header("Retry-After") else None
+    if 400 <= response.status_code < 500 and response.has_header("Retry-After"):
+        return 503
+    declared = getattr(exception, "status_code", None)
+    if declared == 422 and getattr(exception, "default_code", None) == "invalid":
+        return 400  # The project has changed the status of the REST framework's ValidationError.
+    if exception is None or isinstance(declared, int):
+        return None
+    known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
+    # Some projects send every error with status 200, and a code in the body.
+    return 500 if known is None and response.status_code < 400 else known
 
 
 def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:

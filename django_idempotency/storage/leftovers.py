@@ -19,6 +19,8 @@ from weakref import WeakSet
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from .transactions import is_busy
+
 
 class Leftovers:
     """Watches the connections of a claim."""
@@ -40,17 +42,18 @@ class Leftovers:
                 vars(connection)["chunked_cursor"] = partial(self._open, connection, connection.chunked_cursor)
 
     def close_generators(self, error: BaseException | None, *, own_blocks: int = 0) -> None:
-        """Close the generators of the code that has raised ``error``, if one of them is in an ``atomic()`` block.
+        """Close the generators of the code that has raised ``error``, if one of them is in a block or a query.
 
         :param own_blocks: how many blocks the claim has opened since ``watch``.
         """
-        if error is not None and self._has_open_block(own_blocks):
+        if error is not None and self._is_any_open(own_blocks):
             traceback.clear_frames(error.__traceback__)  # Not always, because reports of errors show the variables.
-        if self._has_open_block(own_blocks):
+        if self._is_any_open(own_blocks):
             gc.collect()  # An object may keep a generator of its own method, which keeps the object.
 
-    def _has_open_block(self, own_blocks: int) -> bool:
-        return any(len(each.atomic_blocks) > depth + own_blocks for each, depth in self._depths.items())
+    def _is_any_open(self, own_blocks: int) -> bool:
+        depths = self._depths.items()
+        return any(len(each.atomic_blocks) > depth + own_blocks or is_busy(each) for each, depth in depths)
 
     def stop_watching(self, *, has_failed: bool) -> None:
         """:param has_failed: no stream of a response reads from the cursors any more."""

@@ -15,8 +15,8 @@ from ..core.errors import BrokenTransaction
 
 logger = logging.getLogger("django_idempotency")
 
-# libpq's status of a transaction: none is open, one is open, it is broken, the connection is gone.
-IDLE, IN_TRANSACTION, IN_ERROR, UNKNOWN = 0, 2, 3, 4
+# libpq's status of a transaction: none is open, a statement runs, one is open, it is broken, the connection is gone.
+IDLE, ACTIVE, IN_TRANSACTION, IN_ERROR, UNKNOWN = range(5)
 
 
 def commits_by_hand(connection: BaseDatabaseWrapper) -> bool:
@@ -69,6 +69,11 @@ def _status(connection: BaseDatabaseWrapper) -> int | None:
 def is_begun(connection: BaseDatabaseWrapper) -> bool:
     """Return ``False`` if no statement has run in the open transaction. Only PostgreSQL can tell."""
     return _status(connection) != IDLE
+
+
+def is_busy(connection: BaseDatabaseWrapper) -> bool:
+    """Return ``True`` if psycopg's ``copy()`` or ``stream()`` is unfinished. Another statement would wait for ever."""
+    return _status(connection) == ACTIVE
 
 
 def is_used(connection: BaseDatabaseWrapper) -> bool:

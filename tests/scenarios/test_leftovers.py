@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 from django.db import connection, transaction
-from django.http import Http404
+from django.http import Http404, StreamingHttpResponse
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import OutcomeUnknown
@@ -153,3 +153,22 @@ def test_a_phase_that_leaves_a_block_open_sends_no_success(site):
 
     site.add(viewset(lambda call: Reply(201, book().data), {"mode": IdempotencyMode.PHASED}))
     assert (site.send().status_code, rows()) == (500, 0)
+
+
+def stream_rows():
+    """The driver keeps its lock until the last row is read. Each other statement waits for it."""
+    with connection.cursor() as cursor:
+        yield from (str(row) for row in cursor.stream("SELECT generate_series(1, 1000)"))
+
+
+@postgres_only
+def test_an_unfinished_query_does_not_hang_the_thread(site, case):
+    def refuse(call):
+        unread = stream_rows()
+        next(unread)
+        raise Http404
+
+    for status, handler in ((404, refuse), (500, lambda call: StreamingHttpResponse(stream_rows()))):
+        with case(str(status)):
+            site.add(viewset(handler, {"max_response_bytes": 10}))
+            assert (site.send().status_code, records()) == (status, 0)

@@ -9,7 +9,7 @@ import zlib
 from contextlib import suppress
 
 import pytest
-from django.db import IntegrityError, connection
+from django.db import IntegrityError, connection, transaction
 from django.http import (
     FileResponse,
     HttpResponse,
@@ -129,6 +129,21 @@ def test_an_asynchronous_stream_is_sent_and_not_kept(site):
         assert b"".join(site.send()) == b"part"
     assert problem(site.send()) == "response-not-stored"
     assert (handler.entered, rows()) == (1, 1)
+
+
+def test_an_event_stream_may_wait_for_a_task_that_starts_at_the_commit(site):
+    started = []
+
+    def events():
+        yield "data: done\n\n" if started else "data: waiting\n\n"
+
+    def handle(call):
+        transaction.on_commit(lambda: started.append(effect()))
+        return StreamingHttpResponse(events(), content_type="text/event-stream")
+
+    site.add(function(Handling(handle), {}))
+    assert site.send().getvalue() == b"data: done\n\n"
+    assert (problem(site.send()), rows()) == ("response-not-stored", 1)
 
 
 BIG = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import Mock
 
 import pytest
 from django.conf.urls.i18n import i18n_patterns
@@ -16,6 +17,7 @@ from django.urls import include, path
 from django.utils.decorators import method_decorator
 from django.utils.translation import get_language
 from rest_framework.decorators import action, api_view, throttle_classes
+from rest_framework.exceptions import ValidationError
 from rest_framework.negotiation import BaseContentNegotiation
 from rest_framework.permissions import BasePermission
 from rest_framework.renderers import BaseRenderer, BrowsableAPIRenderer, JSONRenderer, StaticHTMLRenderer
@@ -674,3 +676,14 @@ def test_only_viewsets_reserve_the_names_of_actions(site):
     first = site.send()
     assert_replays(site.send(), first)
     assert site.send(None).status_code == first.status_code == 201
+
+
+def test_a_raised_refusal_that_can_pass_leaves_the_key_free(site, case):
+    locked, invalid = api_exception(409), ValidationError("It is too much.")
+    locked.wait = 2  # which becomes Retry-After
+    invalid.status_code = 422  # as exception handlers set it
+    for error in (locked, invalid):
+        with case(type(error).__name__):
+            site.add(viewset(Handling(Mock(side_effect=error), answers()), {}))
+            assert site.send().status_code == error.status_code
+            assert site.send().status_code == 201

@@ -816,6 +816,12 @@ class TestLockedRow:
         assert site.send().status_code == 409
         assert site.send().status_code == 201
 
+    def test_nor_if_the_project_sends_errors_with_status_200(self, site, mode):
+        handler = Handling(self.raise_refusal, answers())
+        site.add(viewset(handler, {"mode": mode}, handle_exception=lambda view, error: Response({"code": 409})))
+        assert site.send().json() == {"code": 409}
+        assert site.send().status_code == 201
+
     @pytest.mark.full
     def test_nor_if_the_view_has_called_a_function_since(self, site, mode):
         def handle(call):
