@@ -32,7 +32,7 @@ def by_name(bound: BoundArguments) -> dict[str, Any]:
     named: dict[str, Any] = {}
     parameters, task = bound.signature.parameters, task_of(bound)
     for name, value in bound.arguments.items():
-        if (value is task and task is not None) or type(value).__name__ == "TaskContext":
+        if (value is task and task is not None) or _is_task_context(type(value)):
             continue
         if name in _IMPLICIT:
             raise TypeError(
@@ -46,6 +46,10 @@ def by_name(bound: BoundArguments) -> dict[str, Any]:
             raise TypeError(f"@once: two arguments can have the name {', '.join(twice)}.")
         named |= value
     return named
+
+
+def _is_task_context(cls: type) -> bool:
+    return cls.__name__ == "TaskContext" and cls.__module__.startswith(("django.tasks.", "django_tasks."))
 
 
 def build_reader(option: str, given: object, signature: Signature) -> Callable[[Mapping[str, Any]], str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import date
+from typing import NamedTuple
 from unittest.mock import Mock
 
 import pytest
@@ -156,12 +157,22 @@ def test_what_calls_the_function_is_not_compared():
         name = "functions.task"
 
     class TaskContext:
-        pass
+        __module__ = "django.tasks.base"
 
     bound = declare(lambda task, order: order, "functions.bound")
     told = declare(lambda context, order: order, "functions.told")
     assert [bound(Task(), 7), bound(Task(), 7), told(TaskContext(), 8), told(TaskContext(), 8)] == [7, 7, 8, 8]
     assert records("sealed") == 2
+
+
+def test_a_context_of_the_project_is_compared():
+    class TaskContext(NamedTuple):
+        user: int
+
+    report = declare(lambda context, order: context.user, "functions.report")
+    assert report(TaskContext(user=1), 7) == 1
+    with pytest.raises(KeyReused):
+        report(TaskContext(user=2), 7)
 
 
 @pytest.mark.parametrize(
