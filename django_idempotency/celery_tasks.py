@@ -139,7 +139,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         """
         send = type(self).apply_async
         send = send.__get__(self, type(self)) if isfunction(send) else send  # A test may have put a mock there.
-        own_id, claim = self.request.id, current_claim.get()
+        own_id = None if self.request_stack is None else self.request.id  # Sending binds a task to its app.
+        claim = current_claim.get()
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
         setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
@@ -178,6 +179,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
         headers = {**(self.request.headers or {}), **(options.pop("headers", None) or {})}
+        headers = {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
         header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
         waited = headers.pop(header, 0.0)
         if isinstance(exc, IdempotencyError):
@@ -228,6 +230,9 @@ def _reject(reason: object) -> Any:
 
 
 _HIDING = ("argsrepr", "kwargsrepr", "ignore_result")
+
+_DEAD_LETTERED = ("x-death", "x-first-death-", "x-last-death-")
+"""Celery delays messages for quorum queues by dead-lettering. With these headers, RabbitMQ drops a retry as a cycle."""
 
 _SENT = "idempotency_retry"
 """The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""

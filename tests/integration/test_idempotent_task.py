@@ -386,6 +386,20 @@ class TestDelivery:
             worker.work()
         assert again.value.when == 1
 
+    def test_a_task_that_no_app_has_yet_can_be_sent(self, worker):
+        task = worker.declare(lambda order: order, "known")
+        unbound = type("Unbound", (IdempotentTask,), {"name": task.name, "run": staticmethod(task.run)})
+        unbound.__bound__, unbound._app, unbound.request_stack = False, task.app, None
+        unbound().delay(7)
+        assert worker.work() == 7
+
+    def test_a_retry_has_no_headers_for_which_rabbitmq_would_drop_it(self, worker):
+        delayed = {"x-death": [{"queue": "celery_delayed_1"}], "x-first-death-reason": "expired", "tenant": "acme"}
+        worker.declare(raising(InProgress()), "delayed").apply_async([7], headers=delayed)
+        with pytest.raises(Retry) as again:
+            worker.work()
+        assert again.value.sig.options["headers"].keys() & delayed == {"tenant"}
+
     def test_a_base_class_that_retries_without_the_error_sends_no_second_message(self, worker):
         class Retrying(IdempotentTask):
             def __call__(self, *args, **kwargs):
