@@ -24,6 +24,7 @@ from ..core.errors import (
     AnonymousScope,
     BrokenTransaction,
     IdempotencyError,
+    LeaseLost,
     MalformedKey,
     MissingKey,
     OutcomeUnknown,
@@ -46,17 +47,7 @@ from ..storage.transactions import find_last_commit
 from .asynchronous import shield_coroutines
 from .bodies import lend_body
 from .requests import age_on_arrival, place_of_key, read_content, read_key
-from .responses import (
-    build_response,
-    capture,
-    capture_without_body,
-    discard,
-    find_form_errors,
-    find_statuses,
-    is_event_stream,
-    replace_result,
-    replay,
-)
+from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
 
 if TYPE_CHECKING:
@@ -268,9 +259,6 @@ class Exchange:
         def record() -> RecordedResponse:
             if final.status_code < 500:  # as SessionMiddleware decides
                 self._session.save_with_effect()
-            if is_event_stream(final) and self._transactions.count_hooks():
-                # It may report the progress of a task, which starts only after the COMMIT.
-                return capture_without_body(final, claimed.policy)
             return (capture_unrendered or capture)(final, claimed.policy)
 
         result = HandlerResult(
@@ -303,6 +291,8 @@ class Exchange:
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
+            if self.is_in_charge and isinstance(error, LeaseLost):
+                self._session.leave()  # The retry needs it as it was, such as with its cart.
             if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave_in_outage()
             self._report_unprotected()

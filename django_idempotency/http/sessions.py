@@ -14,8 +14,11 @@ from django.contrib.sessions.backends.base import CreateError, SessionBase
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.core.handlers.asgi import ASGIRequest
-from django.db import Error as DatabaseFailure, connections, router
+from django.db import Error as DatabaseFailure, connections, router, transaction
 from django.http import HttpRequest
+
+from ..storage.errors import transient_cause
+from ..storage.transactions import cannot_commit
 
 
 class SessionKeeper:
@@ -69,9 +72,8 @@ class SessionKeeper:
         session = self._session
         # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
         is_changed = type(session) is SessionStore and session.modified and session.session_key
-        if is_changed and connections[router.db_for_write(session.model)].in_atomic_block:
-            with suppress(Exception):  # The middleware finds out too, and reports it.
-                session.save()
+        if is_changed and connections[alias := router.db_for_write(session.model)].in_atomic_block:
+            _save_unless_locked(session, alias)
 
     def save_before_hang_up(self) -> None:
         """Save what the view has changed in the session, such as an empty cart. SessionMiddleware does it again.
@@ -111,6 +113,21 @@ class SessionKeeper:
         with suppress(DatabaseFailure):  # The middleware finds out too, and reports it.
             if isinstance(session, SessionStore) and session.modified and _has_lost_row(session):
                 _prevent_saving(session)
+
+
+def _save_unless_locked(session: SessionStore, alias: str) -> None:
+    """Do not wait for another request that has saved the session: it may wait for a row that the view has changed.
+
+    :raises django.db.Error: it has ended the transaction. SessionMiddleware finds any other error too, and reports it.
+    """
+    row = session.model.objects.filter(pk=session.session_key).values("pk")
+    try:
+        with transaction.atomic(using=alias):
+            if row.select_for_update(skip_locked=True):
+                session.save()
+    except Exception as error:
+        if transient_cause(error) and cannot_commit(connections[alias]):
+            raise
 
 
 def _has_lost_row(session: SessionStore) -> bool:

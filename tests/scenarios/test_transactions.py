@@ -6,6 +6,7 @@ import contextlib
 import itertools
 from functools import partial
 from unittest.mock import Mock
+from uuid import uuid4
 
 import pytest
 from django.contrib.auth import login, logout
@@ -17,6 +18,7 @@ from django.core.exceptions import PermissionDenied
 from django.db import IntegrityError, OperationalError, connection, connections, transaction
 from django.http import JsonResponse
 from django.test import RequestFactory
+from django.test.utils import CaptureQueriesContext
 from django.urls import resolve
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -34,8 +36,10 @@ from django_idempotency.claims.claim import Claim
 from django_idempotency.core.errors import InProgress
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
+from django_idempotency.storage.connecting import own_connection
 from example_project.payments.models import Transfer
 from tests.support import invoices
 
@@ -879,6 +883,37 @@ class TestSessions:
         site.add(function(Handling(order), {"mode": mode}))
         assert site.send().status_code == 201
         assert seen == ["empty"]
+
+    @postgres_only
+    def test_the_seal_does_not_wait_for_a_session_that_another_request_has_locked(self, site, settings):
+        """That request may wait for a row of this one."""
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def order(call):
+            call.django_request.session["cart"] = "empty"
+            other.set_autocommit(False)
+            other.cursor().execute("SELECT FROM django_session FOR UPDATE")
+            transaction.on_commit(other.rollback)
+            return Reply(201)
+
+        site.add(function(Handling(order), {}))
+        site.client("ann")
+        with own_connection("default") as other, CaptureQueriesContext(connection) as sent:
+            assert site.send().status_code == 201
+        assert sum(query["sql"].startswith('UPDATE "django_session"') for query in sent) == 1  # by the middleware
+        assert site.client("ann").session["cart"] == "empty"
+
+    def test_an_attempt_that_has_lost_its_key_does_not_change_it(self, site, settings):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def order(call):
+            call.django_request.session["cart"] = "empty"
+            IdempotencyKey.objects.update(owner_token=uuid4())  # as a take-over does
+            return Reply(201)
+
+        site.add(function(Handling(order), {"mode": IdempotencyMode.LEASED}))
+        assert problem(site.send()) == "lease-lost"
+        assert "cart" not in site.client("ann").session
 
     @pytest.mark.parametrize("engine", ["db", "cached_db"])
     def test_one_that_a_view_creates_survives_a_rollback(self, site, settings, mode, engine):
