@@ -6,7 +6,7 @@ multiprocessing, so each can be pickled.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
 from uuid import UUID
 
@@ -193,10 +193,15 @@ def without_arguments(error: BaseException) -> BaseException:
 
     Error reports show the variables of each frame, also for the errors that led to it. One of these is a body.
     """
-    seen: set[int] = set()
-    each: BaseException | None = error
-    while each is not None and id(each) not in seen:
-        seen.add(id(each))
+    for each in with_causes(error):
         each.__traceback__ = None
-        each = each.__cause__ or each.__context__
     return error
+
+
+def with_causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield ``error``, and the errors that have led to it."""
+    seen: set[int] = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
+        yield error
+        error = error.__cause__ or error.__context__

@@ -67,14 +67,6 @@ def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedRespo
     return policy.pack(RecordedResponse(response.status_code, (*_select_headers(response, policy), *notes), body))
 
 
-def capture_without_body(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedResponse:
-    return RecordedResponse(response.status_code, _select_headers(response, policy), None)
-
-
-def is_event_stream(response: HttpResponseBase) -> bool:
-    return response.streaming and response.get("Content-Type", "").startswith("text/event-stream")
-
-
 def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
     """Return the recorded response to a retry, with the header ``Idempotent-Replayed``.
 
@@ -261,7 +253,8 @@ def _judge(response: HttpResponseBase, exception: BaseException | None) -> int |
     """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
-    if 400 <= response.status_code < 500 and response.has_header("Retry-After"):
+    is_refusal = 400 <= response.status_code < 500 or exception is not None
+    if is_refusal and response.has_header("Retry-After"):
         return 503
     declared = getattr(exception, "status_code", None)
     if declared == 422 and getattr(exception, "default_code", None) == "invalid":

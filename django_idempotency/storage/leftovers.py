@@ -19,6 +19,7 @@ from weakref import WeakSet
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..core.errors import with_causes
 from .transactions import is_busy
 
 
@@ -46,8 +47,9 @@ class Leftovers:
 
         :param own_blocks: how many blocks the claim has opened since ``watch``.
         """
-        if error is not None and self._is_any_open(own_blocks):
-            traceback.clear_frames(error.__traceback__)  # Not always, because reports of errors show the variables.
+        if self._is_any_open(own_blocks):  # Not always, because reports of errors show the variables.
+            for each in with_causes(error):
+                traceback.clear_frames(each.__traceback__)
         if self._is_any_open(own_blocks):
             gc.collect()  # An object may keep a generator of its own method, which keeps the object.
 

@@ -249,8 +249,8 @@ def _stale_at(row: IdempotencyKey, stale_after: float) -> datetime:
 
 
 def _found(keys: models.QuerySet[IdempotencyKey], now: datetime) -> Record | None:
-    row = keys.first()
-    return None if row is None else _record(row, now)
+    rows = [*keys.iterator()]  # django-cacheops would answer first() with old steps, which would run again.
+    return _record(rows[0], now) if rows else None
 
 
 def _record(row: IdempotencyKey, now: datetime) -> Record:

@@ -163,10 +163,15 @@ def stream_rows():
 
 @postgres_only
 def test_an_unfinished_query_does_not_hang_the_thread(site, case):
-    def refuse(call):
+    def read():
         unread = stream_rows()
-        next(unread)
-        raise Http404
+        return int(next(unread))
+
+    def refuse(call):
+        try:
+            return read()
+        except ValueError:  # Its traceback keeps the generator.
+            raise Http404 from None
 
     for status, handler in ((404, refuse), (500, lambda call: StreamingHttpResponse(stream_rows()))):
         with case(str(status)):

@@ -28,6 +28,7 @@ from django_idempotency.storage.base import NEVER
 from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
+from .table import api_exception, raises
 from .ways import Reply, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -161,6 +162,12 @@ def test_headers_of_the_answer_are_sent_each_time(site):
     first = site.send()
     assert first.headers["Location"] == "/things/7/"
     assert_replays(site.send(), first)
+
+
+def test_a_refusal_before_the_operation_may_be_sent_with_status_200(site):
+    handler = Handling(raises(lambda: api_exception(402)))
+    site.add(viewset(handler, {"mode": IdempotencyMode.PHASED}, handle_exception=lambda view, error: Response("402")))
+    assert (site.send().json(), records()) == ("402", 0)
 
 
 def test_a_decline_is_an_answer_like_any_other(site, pay, outside):

@@ -131,18 +131,19 @@ def test_an_asynchronous_stream_is_sent_and_not_kept(site):
     assert (handler.entered, rows()) == (1, 1)
 
 
-def test_an_event_stream_may_wait_for_a_task_that_starts_at_the_commit(site):
+def test_a_stream_that_is_not_kept_may_wait_for_a_task_that_starts_at_the_commit(site):
     started = []
 
     def events():
+        yield ": started\n\n"
         yield "data: done\n\n" if started else "data: waiting\n\n"
 
     def handle(call):
         transaction.on_commit(lambda: started.append(effect()))
         return StreamingHttpResponse(events(), content_type="text/event-stream")
 
-    site.add(function(Handling(handle), {}))
-    assert site.send().getvalue() == b"data: done\n\n"
+    site.add(function(Handling(handle), {"max_response_bytes": 0}))
+    assert site.send().getvalue() == b": started\n\ndata: done\n\n"
     assert (problem(site.send()), rows()) == ("response-not-stored", 1)
 
 

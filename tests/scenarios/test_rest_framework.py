@@ -682,8 +682,9 @@ def test_a_raised_refusal_that_can_pass_leaves_the_key_free(site, case):
     locked, invalid = api_exception(409), ValidationError("It is too much.")
     locked.wait = 2  # which becomes Retry-After
     invalid.status_code = 422  # as exception handlers set it
-    for error in (locked, invalid):
-        with case(type(error).__name__):
-            site.add(viewset(Handling(Mock(side_effect=error), answers()), {}))
-            assert site.send().status_code == error.status_code
+    as_200 = {"handle_exception": lambda view, error: Response({}, headers={"Retry-After": "2"})}
+    for error, members, status in ((locked, {}, 409), (locked, as_200, 200), (invalid, {}, 422)):
+        with case(str(status)):
+            site.add(viewset(Handling(Mock(side_effect=error), answers()), {}, **members))
+            assert site.send().status_code == status
             assert site.send().status_code == 201
