@@ -114,7 +114,7 @@ def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
     report(RequestOutcome.SWEEP, alias, using=alias)
     lease, stale_after = current().LEASE.total_seconds(), current().STALE_AFTER.total_seconds()
     for _ in range(limit):
-        _drop_failed_connections()
+        _reset_connections()
         token = uuid4()
         try:
             record = store.take_stale(token, lease=lease, stale_after=stale_after)
@@ -131,9 +131,11 @@ def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
             yield swept
 
 
-def _drop_failed_connections() -> None:
-    """An operation may use any database, and a sweeper has no requests after which Django would reconnect."""
+def _reset_connections() -> None:
+    """Do what would happen between two requests. The last operation may have used any database, and any tenant."""
     for connection in connections.all(initialized_only=True):
+        if hasattr(connection, "set_schema_to_public"):  # django-tenants
+            connection.set_schema_to_public()
         if connection.errors_occurred:
             drop_if_broken(connection)
 

@@ -38,6 +38,7 @@ django.setup()
 
 from django.contrib.auth.models import User  # noqa: E402
 from django.core.management import call_command  # noqa: E402
+from django.db import connection  # noqa: E402
 from django.test import Client  # noqa: E402
 from django.urls import path  # noqa: E402
 from django_tenants.utils import tenant_context  # noqa: E402
@@ -73,6 +74,9 @@ def main() -> None:
         headers = {"Host": f"{name}.example", "Authorization": f"Basic {credentials}", "Idempotency-Key": "k"}
         response = Client().post("/names/", {}, "application/json", headers=headers)
         print(response.status_code, response.content.decode(), response.get("Idempotent-Replayed", ""))
+    # The last request has left its tenant in the connection, as an operation may.
+    call_command("idempotency", "sweep", verbosity=0)
+    print(connection.schema_name)
 
 
 if __name__ == "__main__":
