@@ -19,18 +19,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task, shared_task
 from celery.contrib.django.task import DjangoTask
-from celery.exceptions import Reject, Retry
+from celery.exceptions import Ignore, Reject, Retry, WorkerShutdown, WorkerTerminate
 from celery.signals import worker_process_shutdown
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
 
-from .claims.claim import current_claim
+from .claims.claim import Claim, current_claim
 from .claims.claiming import outage_reported
 from .conf import current
 from .core.errors import IdempotencyError
 from .monitoring import counting
-from .operations.answers import Answer, result_of
+from .operations.answers import Answer, Declined, result_of
 from .recovery import sweeping
 from .retention import coverage, pruning
 from .schedules import SOFT_SHARE
@@ -70,6 +70,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 f"The function of the task {cls.name} has no key. Put @once(key=...) from django_idempotency.functions "
                 "below the decorator of the task."
             )
+        if not isinstance(cls.give_up_after, timedelta):
+            raise TypeError(f"give_up_after of the task {cls.name} must be a timedelta, not {cls.give_up_after!r}.")
         # The default above replaces that of Celery, but not that of a base class of the project.
         for base in cls.__mro__:
             if "max_retries" in vars(base) and base not in (IdempotentTask, Task):
@@ -87,7 +89,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         task = object.__new__(cls)
         run = task.run
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
-        task.run = wraps(run)(lambda *args, **kwargs: task._attempt(partial(run, *args, **kwargs)))
+        task.run = wraps(run)(lambda *args, **kwargs: _unwrap(task._attempt(partial(run, *args, **kwargs))))
         task.run.__signature__ = signature(run)  # That of the function has "self", even if it is bound.
         task.apply_async = task._send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
         return task
@@ -99,8 +101,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         is_prepared = any("__call__" in vars(each) for each in behind if each is not Task)
         run = super().__call__ if is_prepared else self.run
         # Copies: Celery sends the arguments again with a retry, and the function may change them.
-        result = self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
-        return result_of(result) if isinstance(result, Answer) else result
+        return self._attempt(partial(run, *deepcopy(args), **deepcopy(kwargs)), is_outermost=True)
 
     def _attempt(self, run: Callable[[], _Result], *, is_outermost: bool = False) -> _Result:
         """Run the function, and retry the task if its key is refused for now."""
@@ -114,6 +115,11 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             if error.retry_after is None or (not is_outermost and _is_in_transaction()):
                 raise
             raise self._wait(error) from error
+        except (MemoryError, SystemExit) as error:
+            if not is_outermost or self.request.called_directly or _is_shutdown(error):
+                raise
+            # The process would end, and the broker would deliver the message again and again.
+            raise self.retry(exc=RuntimeError(f"{self.name} has raised {error!r}.")) from error
         finally:
             self._send_kept_back()
 
@@ -143,9 +149,25 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         claim = current_claim.get()
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
-        setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
-        claim.after_end = self._send_unless_in_transaction
+        self._keep_back(claim, partial(send, *deepcopy(args), **options))
         return self.AsyncResult(own_id)
+
+    def on_replace(self, sig: Any) -> Any:
+        """Send ``sig`` after the function has ended. Its rollback would undo what a backend stores of a chord."""
+        claim, replace = current_claim.get(), super().on_replace
+        if claim is None or self.request.is_eager:
+            return replace(sig)
+
+        def send() -> None:
+            with suppress(Ignore):
+                replace(sig)
+
+        self._keep_back(claim, send)
+        raise Ignore("Replaced by new task")
+
+    def _keep_back(self, claim: Claim, send: Callable[[], object]) -> None:
+        setattr(self.request, _KEPT_BACK, send)
+        claim.after_end = self._send_unless_in_transaction
 
     def _send_unless_in_transaction(self) -> None:
         """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
@@ -168,7 +190,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         :raises MaxRetriesExceededError: they do, or the task is eager.
         """
         # autoretry_for=(Exception,) and some base classes pass on every error, also what has been decided here.
-        decided = (IdempotencyError, Reject, self.MaxRetriesExceededError)
+        decided = (IdempotencyError, Declined, Reject, self.MaxRetriesExceededError)
         if exc is not None and isinstance(exc, decided):
             raise exc
         return self._retry(*args, exc=exc, **options)
@@ -178,14 +200,16 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             raise sent  # A second message would double them each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
-        headers = {**(self.request.headers or {}), **(options.pop("headers", None) or {})}
+        # Datadog and Sentry replace request.headers by their own.
+        pauses = {name: value for name, value in vars(self.request).items() if name in (_WAITED, _PAUSED)}
+        headers = {**(self.request.headers or {}), **pauses, **(options.pop("headers", None) or {})}
         headers = {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
         header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
         waited = headers.pop(header, 0.0)
         if isinstance(exc, IdempotencyError):
             # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
             # Quorum queues refuse less than a second.
-            options["countdown"] = max(1.0, options["countdown"], min(waited / 4, _LONGEST_PAUSE))
+            options["countdown"] = max(1.0, options["countdown"], min(waited / 4, self._find_longest_pause()))
             options["of_wait"]["countdown"] = options["countdown"]
         else:
             headers.pop(_WAITED, None)  # The function has run, so that wait is over.
@@ -207,6 +231,11 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
 
+    def _find_longest_pause(self) -> float:
+        """Redis delivers a message again that waits for longer than its visibility timeout."""
+        timeout = self.app.conf.broker_transport_options.get("visibility_timeout")
+        return min(_LONGEST_PAUSE, float(timeout) / 2) if timeout else _LONGEST_PAUSE
+
     def _find_pause(self, options: dict[str, Any]) -> float:
         """Return the seconds until a retry. If it has no pause, it counts as one second, so that retries end."""
         pause = options.get("countdown")
@@ -215,6 +244,16 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         elif pause is None:
             pause = self.default_retry_delay
         return float(pause) if pause and pause > 0 else 1.0
+
+
+def _unwrap(result: Any) -> Any:
+    return result_of(result) if isinstance(result, Answer) else result
+
+
+def _is_shutdown(error: BaseException) -> bool:
+    """Return ``True`` if the worker is ending. A process of its pool exits with a negative status after a signal."""
+    code = getattr(error, "code", None)
+    return isinstance(error, WorkerShutdown | WorkerTerminate) or (isinstance(code, int) and code < 0)
 
 
 def _is_in_transaction() -> bool:
@@ -238,7 +277,7 @@ _SENT = "idempotency_retry"
 """The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
 
 _KEPT_BACK = "idempotency_send"
-"""The attribute of a task's request with the function that sends the message of its retry."""
+"""The attribute of a task's request with the function that sends its retry or its replacement."""
 
 _WAITED = "idempotency_waited"
 """The message header with the seconds that the task has waited for its key, without the time in a full queue."""
@@ -247,7 +286,7 @@ _PAUSED = "idempotency_paused"
 """The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
 
 _LONGEST_PAUSE = 600.0
-"""Seconds between two retries. Redis delivers a message again that waits for longer than its visibility timeout."""
+"""Seconds between two retries of a task that waits for its key."""
 
 
 def _fit_soft_limit(task: Any, app: Any) -> None:

@@ -16,7 +16,7 @@ import psycopg
 import pytest
 from celery import Celery, Signature
 from celery.contrib.django.task import DjangoTask
-from celery.exceptions import MaxRetriesExceededError, Reject, Retry
+from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, Retry
 from django import db
 from django.contrib.auth.models import Group
 from django.db import transaction
@@ -392,6 +392,48 @@ class TestDelivery:
         unbound.__bound__, unbound._app, unbound.request_stack = False, task.app, None
         unbound().delay(7)
         assert worker.work() == 7
+
+    @pytest.mark.usefixtures("no_operations")
+    def test_a_refusal_fails_the_task_even_if_a_subclass_calls_run(self, worker):
+        """Otherwise, the rest of its chain would ship what is not paid."""
+
+        class InContext(IdempotentTask):
+            def __call__(self, *args, **kwargs):
+                return self.run(*args, **kwargs)
+
+        declined = operation("tests.declined")(lambda op, *, order: op.finish(dict, status=402))
+        worker.declare(declined, "declined_in_run", base=InContext, autoretry_for=(Exception,)).delay(order=7)
+        with pytest.raises(Declined):
+            worker.work()
+
+    @pytest.mark.parametrize(
+        ("error", "raised"), [(SystemExit(1), Retry), (MemoryError(), Retry), (SystemExit(-241), SystemExit)], ids=repr
+    )
+    def test_only_a_signal_ends_the_worker(self, worker, error, raised):
+        """Nothing counts the deliveries of a message whose worker has ended."""
+        worker.declare(raising(error), "exits").delay(7)
+        with pytest.raises(raised):
+            worker.work()
+
+    def test_its_replacement_is_sent_after_the_rollback(self, worker):
+        """The result backend may count the parts of a chord in the same database."""
+        chord = Mock(delay=lambda: Group.objects.create(name="counter"))
+        worker.declare(lambda self, order: self.on_replace(chord), "replaced", bind=True).delay(7)
+        with pytest.raises(Ignore):
+            worker.work()
+        assert Group.objects.filter(name="counter").count() == 1
+
+    def test_pauses_grow_under_tracing_and_end_before_redis_delivers_again(self, worker):
+        worker.app.conf.broker_transport_options = {"visibility_timeout": 60}
+        traced = {"headers": {"sentry-trace": "1"}, "idempotency_waited": 1000.0}
+        worker.declare(raising(InProgress()), "traced").apply_async([7], headers=traced)
+        with pytest.raises(Retry) as again:
+            worker.work()
+        assert again.value.when == 30
+
+    def test_a_number_is_no_time_to_give_up_after(self, worker):
+        with pytest.raises(TypeError, match="must be a timedelta"):
+            worker.declare(lambda order: order, "seconds", give_up_after=7200).delay(7)
 
     def test_a_retry_has_no_headers_for_which_rabbitmq_would_drop_it(self, worker):
         delayed = {"x-death": [{"queue": "celery_delayed_1"}], "x-first-death-reason": "expired", "tenant": "acme"}
