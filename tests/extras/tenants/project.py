@@ -38,7 +38,6 @@ django.setup()
 
 from django.contrib.auth.models import User  # noqa: E402
 from django.core.management import call_command  # noqa: E402
-from django.db import connection  # noqa: E402
 from django.test import Client  # noqa: E402
 from django.urls import path  # noqa: E402
 from django_tenants.utils import tenant_context  # noqa: E402
@@ -47,6 +46,7 @@ from rest_framework.response import Response  # noqa: E402
 from rest_framework.views import APIView  # noqa: E402
 
 from django_idempotency.drf import IdempotencyMixin  # noqa: E402
+from django_idempotency.scopes import schema_of_tenant  # noqa: E402
 
 from .models import Domain, Tenant  # noqa: E402
 
@@ -76,7 +76,7 @@ def main() -> None:
         print(response.status_code, response.content.decode(), response.get("Idempotent-Replayed", ""))
     # The last request has left its tenant in the connection, as an operation may.
     call_command("idempotency", "sweep", verbosity=0)
-    print(connection.schema_name)
+    print(schema_of_tenant())
 
 
 if __name__ == "__main__":
