@@ -19,13 +19,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task, shared_task
 from celery.contrib.django.task import DjangoTask
-from celery.exceptions import Ignore, Reject, Retry, WorkerShutdown, WorkerTerminate
+from celery.exceptions import Reject, Retry, WorkerShutdown, WorkerTerminate
 from celery.signals import worker_process_shutdown
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
 
-from .claims.claim import Claim, current_claim
+from .claims.claim import current_claim
 from .claims.claiming import outage_reported
 from .conf import current
 from .core.errors import IdempotencyError
@@ -70,7 +70,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 f"The function of the task {cls.name} has no key. Put @once(key=...) from django_idempotency.functions "
                 "below the decorator of the task."
             )
-        if not isinstance(cls.give_up_after, timedelta):
+        if isinstance(cls.give_up_after, int | float):
             raise TypeError(f"give_up_after of the task {cls.name} must be a timedelta, not {cls.give_up_after!r}.")
         # The default above replaces that of Celery, but not that of a base class of the project.
         for base in cls.__mro__:
@@ -107,16 +107,17 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         """Run the function, and retry the task if its key is refused for now."""
         if self.request_stack is None:
             return run()  # No app has this task, as in a unit test.
+        # The transaction of a base class could roll back the message, so __call__ sends it then.
+        may_send = is_outermost or not _is_in_transaction()
         try:
             with outage_reported():  # A base class or a decorator may look up the tenant.
                 return run()
         except IdempotencyError as error:
-            # The transaction of a base class could roll back the message, so __call__ sends it then.
-            if error.retry_after is None or (not is_outermost and _is_in_transaction()):
+            if error.retry_after is None or not may_send:
                 raise
             raise self._wait(error) from error
         except (MemoryError, SystemExit) as error:
-            if not is_outermost or self.request.called_directly or _is_shutdown(error):
+            if not may_send or self.request.called_directly or _is_shutdown(error):
                 raise
             # The process would end, and the broker would deliver the message again and again.
             raise self.retry(exc=RuntimeError(f"{self.name} has raised {error!r}.")) from error
@@ -149,25 +150,9 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         claim = current_claim.get()
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
-        self._keep_back(claim, partial(send, *deepcopy(args), **options))
-        return self.AsyncResult(own_id)
-
-    def on_replace(self, sig: Any) -> Any:
-        """Send ``sig`` after the function has ended. Its rollback would undo what a backend stores of a chord."""
-        claim, replace = current_claim.get(), super().on_replace
-        if claim is None or self.request.is_eager:
-            return replace(sig)
-
-        def send() -> None:
-            with suppress(Ignore):
-                replace(sig)
-
-        self._keep_back(claim, send)
-        raise Ignore("Replaced by new task")
-
-    def _keep_back(self, claim: Claim, send: Callable[[], object]) -> None:
-        setattr(self.request, _KEPT_BACK, send)
+        setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
         claim.after_end = self._send_unless_in_transaction
+        return self.AsyncResult(own_id)
 
     def _send_unless_in_transaction(self) -> None:
         """Send as early as possible: a decorator may have entered a tenant, which the message has to name."""
@@ -251,9 +236,9 @@ def _unwrap(result: Any) -> Any:
 
 
 def _is_shutdown(error: BaseException) -> bool:
-    """Return ``True`` if the worker is ending. A process of its pool exits with a negative status after a signal."""
+    """Return ``True`` if the worker is ending. After a signal, its pool exits with that number minus 256."""
     code = getattr(error, "code", None)
-    return isinstance(error, WorkerShutdown | WorkerTerminate) or (isinstance(code, int) and code < 0)
+    return isinstance(error, WorkerShutdown | WorkerTerminate) or code in range(-255, -191)
 
 
 def _is_in_transaction() -> bool:
@@ -277,7 +262,7 @@ _SENT = "idempotency_retry"
 """The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
 
 _KEPT_BACK = "idempotency_send"
-"""The attribute of a task's request with the function that sends its retry or its replacement."""
+"""The attribute of a task's request with the function that sends the message of its retry."""
 
 _WAITED = "idempotency_waited"
 """The message header with the seconds that the task has waited for its key, without the time in a full queue."""

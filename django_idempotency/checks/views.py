@@ -168,8 +168,8 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
         elif not _compares_host(policy):
             yield _warn_of_hosts(protection.view)
     defaults = current().resolve(IdempotencyPolicy())
-    # The protected views may be in the URLconfs of the hosts, where no check looks.
-    if not protections and _has_other_urlconfs() and defaults.scope in GENERIC and not _compares_host(defaults):
+    # More protected views may be in the URLconfs of the hosts, where no check looks.
+    if not schemas and _has_other_urlconfs() and defaults.scope in GENERIC and not _compares_host(defaults):
         yield _warn_of_hosts("IDEMPOTENCY")
 
 

@@ -102,7 +102,8 @@ class PhasedClaim(CommittedClaim):
         # If the operation has sealed its response, this does nothing.
         self._abandon(result.exception)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        is_success = result.exception is None and result.status < 400
+        # Some projects send each refusal with status 200.
+        is_success = result.status < 400 and getattr(result.exception, "status_code", 200) in range(400)
         if self.sealed is None and is_success and decision is Decision.SEAL:
             raise ImproperlyConfigured(
                 "A view in PHASED mode answered without finishing an operation, so nothing was recorded for a retry. "

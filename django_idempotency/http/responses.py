@@ -253,10 +253,9 @@ def _judge(response: HttpResponseBase, exception: BaseException | None) -> int |
     """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
-    is_refusal = 400 <= response.status_code < 500 or exception is not None
-    if is_refusal and response.has_header("Retry-After"):
-        return 503
     declared = getattr(exception, "status_code", None)
+    if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
+        return 503
     if declared == 422 and getattr(exception, "default_code", None) == "invalid":
         return 400  # The project has changed the status of the REST framework's ValidationError.
     if exception is None or isinstance(declared, int):

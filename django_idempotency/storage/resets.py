@@ -71,7 +71,9 @@ class Resets:
     def _read(self, connection: Any, sql: Any, params: Any) -> None:
         if not isinstance(sql, str) or not _SETTING.search(sql):
             return
-        statements = connection.ops.compose_sql(sql, params).strip().removesuffix(";").split(";")
+        from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
+
+        statements = ClientCursor(connection.connection).mogrify(sql, params).strip().removesuffix(";").split(";")
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]
         else:

@@ -999,7 +999,7 @@ class TestProjects:
     def test_hosts_whose_views_are_in_other_urlconfs(self, of_views, settings):
         assert of_views() == []
         settings.ROOT_HOSTCONF = "shop.hosts"
-        assert ids(of_views()) == {"W042"}
+        assert ids(of_views(idempotent_view(scope=by_header)(_plain))) == {"W042"}
         settings.IDEMPOTENCY = {"FINGERPRINT": FingerprintRules(headers=["Host"])}
         assert of_views() == []
 

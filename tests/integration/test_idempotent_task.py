@@ -16,7 +16,7 @@ import psycopg
 import pytest
 from celery import Celery, Signature
 from celery.contrib.django.task import DjangoTask
-from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, Retry
+from celery.exceptions import MaxRetriesExceededError, Reject, Retry
 from django import db
 from django.contrib.auth.models import Group
 from django.db import transaction
@@ -407,21 +407,13 @@ class TestDelivery:
             worker.work()
 
     @pytest.mark.parametrize(
-        ("error", "raised"), [(SystemExit(1), Retry), (MemoryError(), Retry), (SystemExit(-241), SystemExit)], ids=repr
+        ("error", "raised"), [(SystemExit(-1), Retry), (MemoryError(), Retry), (SystemExit(-241), SystemExit)], ids=repr
     )
     def test_only_a_signal_ends_the_worker(self, worker, error, raised):
         """Nothing counts the deliveries of a message whose worker has ended."""
         worker.declare(raising(error), "exits").delay(7)
         with pytest.raises(raised):
             worker.work()
-
-    def test_its_replacement_is_sent_after_the_rollback(self, worker):
-        """The result backend may count the parts of a chord in the same database."""
-        chord = Mock(delay=lambda: Group.objects.create(name="counter"))
-        worker.declare(lambda self, order: self.on_replace(chord), "replaced", bind=True).delay(7)
-        with pytest.raises(Ignore):
-            worker.work()
-        assert Group.objects.filter(name="counter").count() == 1
 
     def test_pauses_grow_under_tracing_and_end_before_redis_delivers_again(self, worker):
         worker.app.conf.broker_transport_options = {"visibility_timeout": 60}
