@@ -137,7 +137,8 @@ def test_it_opens_with_what_charges_twice(browser):
 
 def test_the_key_survives_a_reload_and_a_new_order_has_another(browser):
     def key():
-        return browser.one("#rows tr:first-child td").text
+        # In one step, because the page replaces its rows each time that it asks the server.
+        return browser.ask("return document.querySelector('#rows td').innerText")
 
     first = key()
     browser.driver.refresh()
