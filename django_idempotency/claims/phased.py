@@ -11,7 +11,7 @@ from django.db import Error as DatabaseFailure, InternalError, connections
 
 from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
 from ..core.operations import registry
-from ..core.outcome_rules import Decision
+from ..core.outcome_rules import Decision, declared_status
 from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
@@ -103,7 +103,7 @@ class PhasedClaim(CommittedClaim):
         self._abandon(result.exception)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         # Some projects send each refusal with status 200.
-        is_success = result.status < 400 and getattr(result.exception, "status_code", 200) in range(400)
+        is_success = result.status < 400 and (declared_status(result.exception) or result.status) < 400
         if self.sealed is None and is_success and decision is Decision.SEAL:
             raise ImproperlyConfigured(
                 "A view in PHASED mode answered without finishing an operation, so nothing was recorded for a retry. "

@@ -80,13 +80,18 @@ class OutcomeRules:
         for cls in type(exception).__mro__ if exception is not None else ():
             if cls in self.by_exception:
                 return self.by_exception[cls]
-        declared = getattr(exception, "status_code", None)
-        own = declared if isinstance(declared, int) else None
-        judged = judged_as or own or status
+        declared = declared_status(exception)
+        judged = judged_as or declared or status
         # The status of an exception's response was chosen by the exception handler, and not by the view.
-        for each in (status if exception is None else own or judged, judged):
+        for each in (status if exception is None else declared or judged, judged):
             if each in self.by_status:
                 return self.by_status[each]
         if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:
             return Decision.RELEASE
         return Decision.SEAL
+
+
+def declared_status(exception: BaseException | None) -> int | None:
+    """Return the status that an exception has of its own, as those of the REST framework do, or None."""
+    status = getattr(exception, "status_code", None)
+    return status if isinstance(status, int) else None

@@ -59,8 +59,8 @@ def _find_wrapped(blocks: Mapping[str, list[Any]], match: object) -> Any:
         if frame.f_globals is vars(contextlib):  # atomic() is a ContextDecorator.
             variables = frame.f_locals
             if "func" in variables and any(variables.get("self") is each for each in chain(*blocks.values())):
-                matches = [getattr(each, "resolver_match", None) for each in variables["args"][:1]]
-                return variables["func"] if any(each is match for each in matches) else None
+                request = next(iter(variables["args"]), None)
+                return variables["func"] if getattr(request, "resolver_match", None) is match else None
     return None
 
 

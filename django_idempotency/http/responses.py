@@ -32,6 +32,7 @@ from django.utils.cache import patch_vary_headers
 
 from ..core.errors import ResponseNotStored
 from ..core.headers import is_header_name, may_be_replayed
+from ..core.outcome_rules import declared_status
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..storage.errors import transient_cause
@@ -253,12 +254,12 @@ def _judge(response: HttpResponseBase, exception: BaseException | None) -> int |
     """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
-    declared = getattr(exception, "status_code", None)
+    declared = declared_status(exception)
     if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
         return 503
     if declared == 422 and getattr(exception, "default_code", None) == "invalid":
         return 400  # The project has changed the status of the REST framework's ValidationError.
-    if exception is None or isinstance(declared, int):
+    if exception is None or declared is not None:
         return None
     known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
     # Some projects send every error with status 200, and a code in the body.

@@ -170,6 +170,11 @@ def test_a_refusal_before_the_operation_may_be_sent_with_status_200(site):
     assert (site.send().json(), records()) == ("402", 0)
 
 
+def test_a_raised_success_without_an_operation_is_an_error(site):
+    site.add(viewset(Handling(raises(lambda: api_exception(202))), {"mode": IdempotencyMode.PHASED}))
+    assert "without finishing an operation" in str(site.send().exc_info[1])
+
+
 def test_a_decline_is_an_answer_like_any_other(site, pay, outside):
     outside.answers = [Declined({"code": "no"})]
     put_up(site, viewset, three_lines(pay))

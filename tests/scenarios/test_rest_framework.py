@@ -688,3 +688,12 @@ def test_a_raised_refusal_that_can_pass_leaves_the_key_free(site, case):
             site.add(viewset(Handling(Mock(side_effect=error), answers()), {}, **members))
             assert site.send().status_code == status
             assert site.send().status_code == 201
+
+
+def test_a_raised_success_is_recorded_although_it_says_when_to_ask_again(site):
+    accepted = api_exception(202)
+    accepted.wait = 2
+    site.add(viewset(Handling(Mock(side_effect=accepted), answers()), {}))
+    first = site.send()
+    assert (first.status_code, first["Retry-After"]) == (202, "2")
+    assert_replays(site.send(), first)
