@@ -80,8 +80,9 @@ def _find_declared(view: ViewInUse) -> list[Protection]:
         if mark is None and base is None:
             continue
         policy = base if mark is None else mark.override(base if isinstance(base, IdempotencyPolicy) else None)
-        # override() may return a new policy each time, so the handlers of a mark are grouped by the mark.
-        alike.setdefault(id(mark or base), (policy, []))[1].append((method, name))
+        if method in (getattr(policy, "methods", None) or UNSAFE_METHODS):
+            # override() may return a new policy each time, so the handlers of a mark are grouped by the mark.
+            alike.setdefault(id(mark or base), (policy, []))[1].append((method, name))
     return [_build_protection(view, policy, handlers) for policy, handlers in alike.values()]
 
 
@@ -93,17 +94,13 @@ def has_policy_hook(view: ViewInUse) -> bool:
 
 def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, str]]) -> Protection:
     cls = view.cls
-    methods = getattr(policy, "methods", None) or UNSAFE_METHODS
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
-    names = (f"{endpoint}:{name}" if actions else endpoint for _, name in handlers)
-    called = [each for method, name in handlers if method in methods for each in find_called(cls, name)]
+    called = [each for _, name in handlers for each in find_called(cls, name)]
     return Protection(
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers}))})",
         policy=policy,
-        endpoints=frozenset(
-            (name, method) for name, (method, _) in zip(names, handlers, strict=True) if method in methods
-        ),
+        endpoints=frozenset((f"{endpoint}:{name}" if actions else endpoint, method) for method, name in handlers),
         identity=id(cls),
         own_scope=_overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),

@@ -821,6 +821,17 @@ class TestAnonymousScope:
         assert ids([message]) == {"W023"}
         assert message.obj.endswith("(knock)")
 
+    def test_only_handlers_that_take_keys_are_named(self, of_views):
+        class Open(_Protected):
+            permission_classes = ()
+            idempotency_policy = IdempotencyPolicy(methods={"PUT"})
+
+        class Replacing(Open):
+            put = Open.post
+
+        (message,) = of_views(Open.as_view(), Replacing.as_view())
+        assert message.obj.endswith("Replacing (put)")
+
     def test_api_view_with_its_decorators(self, of_views):
         @idempotent
         @api_view(["POST"])
