@@ -12,8 +12,11 @@ from typing import TypeVar
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.transaction import TransactionManagementError
 
+from ..core.errors import TransactionConflict
 from .errors import keeps_session
+from .transactions import has_lost_session
 
 Result = TypeVar("Result")
 
@@ -28,6 +31,23 @@ def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
     """Close a connection that ``error`` may have broken. Otherwise it stays, with what the project has set."""
     if not keeps_session(error):
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, and may lead to a former primary
+
+
+def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, connect: Callable[[], None]) -> None:
+    """Connect, but not in a transaction: Django would lose its writes, and autocommit the rest, including the seal.
+
+    :param owner: the process of the claim. A forked one needs a connection of its own.
+    :raises TransactionConflict: the session has ended, so a retry can succeed.
+    """
+    if not connection.in_atomic_block or os.getpid() != owner:
+        connect()
+    elif has_lost_session(connection):
+        raise TransactionConflict
+    else:
+        raise TransactionManagementError(
+            "connection.connect() would lose what was written under the idempotency key. Call it before the protected "
+            "code, and not in it."
+        )
 
 
 def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:

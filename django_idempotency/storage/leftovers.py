@@ -19,10 +19,10 @@ from weakref import WeakSet
 
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.transaction import TransactionManagementError
 
-from ..core.errors import TransactionConflict, with_causes
-from .transactions import has_lost_session, is_busy
+from ..core.errors import with_causes
+from .connecting import connect_outside_transaction
+from .transactions import is_busy
 
 
 class Leftovers:
@@ -39,7 +39,7 @@ class Leftovers:
     def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
         for connection in connections:
             self._depths[connection] = len(connection.atomic_blocks)
-            self._wrap(connection, "connect", partial(_connect_outside_transaction, os.getpid()))
+            self._wrap(connection, "connect", partial(connect_outside_transaction, os.getpid()))
             # Not by execute_wrapper(), which would keep statements from sharing a round trip.
             if connection.vendor == "postgresql":
                 self._wrap(connection, "chunked_cursor", self._open)
@@ -94,23 +94,6 @@ class Leftovers:
 
         cursor.close = close_if_it_exists
         return cursor
-
-
-def _connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, connect: Callable[[], None]) -> None:
-    """Connect, but not in a transaction: Django would lose its writes, and autocommit the rest, including the seal.
-
-    :param owner: the process of the claim. A forked one needs a connection of its own.
-    :raises TransactionConflict: the session has ended, so a retry can succeed.
-    """
-    if not connection.in_atomic_block or os.getpid() != owner:
-        connect()
-    elif has_lost_session(connection):
-        raise TransactionConflict
-    else:
-        raise TransactionManagementError(
-            "connection.connect() would lose what was written under the idempotency key. Call it before the protected "
-            "code, and not in it."
-        )
 
 
 def _build_silent_close(cursor: Any) -> Callable[[], None]:
