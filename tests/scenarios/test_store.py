@@ -330,6 +330,18 @@ class TestGoneMeanwhile:
         site.add(viewset(Handling(handle), {"mode": mode}))
         assert (problem(site.send()), records()) == ("transaction-conflict", 0)
 
+    def test_the_session_ends_and_the_project_makes_400_of_every_error(self, site, mode):
+        def handle(call):
+            hang_up()
+            effect()
+
+        def refuse(error, context):
+            return Response(status=400)
+
+        site.add(viewset(Handling(handle, answers()), {"mode": mode}, get_exception_handler=lambda view: refuse))
+        assert problem(site.send()) == "transaction-conflict"
+        assert site.send().status_code == 201
+
     def test_the_session_ends_before_that_of_the_browser_is_saved(self, site, settings):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
