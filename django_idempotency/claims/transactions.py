@@ -14,6 +14,7 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import BrokenTransaction, StoreUnavailable
+from ..signals import report
 from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
 from ..storage.transactions import (
     cannot_commit,
@@ -194,8 +195,9 @@ class RequestTransactions:
         self.end(last=last)
 
     def count_hooks(self) -> int:
-        """Return how many ``on_commit`` hooks wait for the transactions."""
-        return sum(len(connection.run_on_commit) for connection in self.connections)
+        """Return how many ``on_commit`` hooks of the project wait for the transactions."""
+        hooks = (hook for connection in self.connections for _, hook, _ in connection.run_on_commit)
+        return sum(getattr(hook, "func", None) is not report for hook in hooks)
 
     def isolate_hooks(self) -> None:
         """Call :func:`isolate_hooks` for each transaction that ends with a COMMIT."""

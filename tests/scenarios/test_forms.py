@@ -239,6 +239,19 @@ def test_so_is_one_that_has_queued_a_task(site, mode):
     assert invited == [10]
 
 
+def test_a_call_of_a_view_without_a_key_is_no_such_task(site, rf):
+    """That view counts its request in a hook."""
+
+    def order(request):
+        api = WAYS["function"](Handling(lambda call: Reply(400)), {"required": False})
+        form = Order(request.POST)
+        form.add_error(None, api(rf.post("/")).reason_phrase)
+        return page(request, form)
+
+    site.add(idempotent_view(endpoint="order")(order))
+    assert (site.send(body=b"amount=10", content_type=FORM).status_code, records()) == (200, 0)
+
+
 @pytest.mark.parametrize("way", ["viewset", "function"])
 @pytest.mark.parametrize(
     ("encode", "token"), [("urlencoded", "csrfmiddlewaretoken"), ("multipart", "h-captcha-response")]
