@@ -49,6 +49,8 @@ _LARGEST_JSON = 256 * 1024
 
 _CHUNK = 64 * 1024
 
+_FORM, _MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
+
 _BROKEN_OFF = "the connection ended before it was complete"
 
 _CONTENT_HEADERS = (
@@ -158,6 +160,23 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
         raise MalformedBody(_BROKEN_OFF) from error
     _rewind(request, is_parsed=is_parsed)
     _rewind_own(request, seen)
+
+
+@contextmanager
+def keep_place(request: Any, seen: Any) -> Iterator[None]:
+    """Let the code inside rewind the body. A parser that has begun in front, such as one of CSV, can go on afterwards.
+
+    :param seen: the request that the view gets.
+    """
+    content_type = request.content_type or ""
+    is_parsed_at_once = _is_json(content_type) or content_type in (_FORM, _MULTIPART)
+    streams = () if is_parsed_at_once else (vars(each).get("_stream") for each in (request, seen))
+    places = [(each, each.tell()) for each in streams if each and _is_file(each) and not each.closed and each.tell()]
+    yield
+    for stream, place in places:
+        if not stream.closed:
+            stream.seek(place)
+        request._read_started = True  # noqa: SLF001 - Otherwise, request.body would silently be the rest.
 
 
 @contextmanager
@@ -295,7 +314,7 @@ def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body |
     if _is_json(content_type):
         return JsonBody(raw, media_type) if len(raw) <= _LARGEST_JSON else None
     # Django decodes unescaped bytes differently than the same bytes escaped.
-    if content_type != "application/x-www-form-urlencoded" or not raw.isascii() or looks_like_json(raw):
+    if content_type != _FORM or not raw.isascii() or looks_like_json(raw):
         return None
     try:
         # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.
@@ -400,7 +419,7 @@ def _digest_upload(name: str, upload: Any) -> FileDigest:
 
 
 def _is_multipart(request: HttpRequest) -> bool:
-    return request.content_type == "multipart/form-data"
+    return request.content_type == _MULTIPART
 
 
 def _is_empty_form(request: HttpRequest, size: int) -> bool:
@@ -421,5 +440,6 @@ def _normalize_media_type(name: str | None, parameters: Mapping[str, str | bytes
     """Return a media type without what a retry may change: the boundary, and a charset that is the default."""
     # The parameters of a request are text, and those of a file are bytes.
     given = sorted((key, force_str(value, "latin-1")) for key, value in (parameters or {}).items() if key != "boundary")
-    defaults = {("charset", "utf-8"), ("charset", "utf8")}  # Many clients write the second one.
+    charset = settings.DEFAULT_CHARSET.lower()
+    defaults = {("charset", charset), ("charset", charset.replace("-", ""))}  # Many clients write utf8.
     return (("", (name or "").lower()), *(pair for pair in given if (pair[0], pair[1].lower()) not in defaults))

@@ -47,7 +47,7 @@ from ..signals import report
 from ..storage.errors import is_out_of_reach
 from ..storage.transactions import find_last_commit
 from .asynchronous import shield_coroutines
-from .bodies import lend_body, stop_keeping
+from .bodies import keep_place, lend_body, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -125,7 +125,8 @@ class Exchange:
         """
         self.is_in_charge = True
         try:
-            request = self._read(source)
+            with keep_place(self._request, source.request):
+                request = self._read(source)
             stop_keeping(self._request)
             self.is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import codecs
+import csv
 import hashlib
 import os
 import subprocess
@@ -14,7 +16,7 @@ import pytest
 from django.core.files.uploadedfile import TemporaryUploadedFile
 from django.core.files.uploadhandler import TemporaryFileUploadHandler
 from django.db import connection
-from rest_framework.parsers import FileUploadParser, JSONParser
+from rest_framework.parsers import BaseParser, FileUploadParser, JSONParser
 from rest_framework.permissions import BasePermission
 
 from tests.support.multipart import multipart
@@ -353,3 +355,27 @@ def test_a_request_that_is_not_keyed_is_not_read(site):
     site.add(viewset(Handling(handle), {"required": False}))
     assert site.send(None, b"x" * 3 * 1024 * 1024, content_type="application/octet-stream").json() == 3 * 1024 * 1024
     assert site.send(None, BODY).status_code == 200
+
+
+class LazyCsvParser(BaseParser):
+    """Reads the names of the columns, and leaves the rows to the view."""
+
+    media_type = "text/csv"
+
+    def parse(self, stream, media_type=None, parser_context=None):
+        lines = codecs.getreader("utf-8")(stream)
+        return csv.DictReader(lines, next(csv.reader(lines)))
+
+
+@pytest.mark.parametrize("first", ["data", "body"])
+def test_a_parser_that_has_begun_in_front_of_the_view_goes_on_where_it_was(site, first):
+    class Parses(BasePermission):
+        """Sessions do so too, to find the CSRF token. After request.body, the parser gets a stream of its own."""
+
+        def has_permission(self, request, view):
+            return bool(getattr(request, first) and request.data)
+
+    handler = Handling(lambda call: Reply(201, [row["name"] for row in call.data]))
+    site.add(viewset(handler, {}, parser_classes=[LazyCsvParser], permission_classes=[Parses]))
+    assert site.send(body=b"name\nann\nbob\n", content_type="text/csv").json() == ["ann", "bob"]
+    assert problem(site.send(body=b"mail\nann\nbob\n", content_type="text/csv")) == "key-reused"
