@@ -66,7 +66,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
     ),
     "users without an id": (Edit("scopes.py", "str(pk).strip() in _NOBODY", "pk is None"),),
-    "path": (Edit("http/requests.py", "_read_path(request, skip_in_path)", '""'),),
+    "path": (Edit("http/requests.py", "_read_path(request, suffix, version)", '""'),),
     "lease check": (
         Edit("claims/claiming.py", "if record.lease_left is not None and record.lease_left > 0:", "if False:"),
         Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),

@@ -107,11 +107,8 @@ class IdempotencyMixin(_Base):
             policy,
             skip_arguments=(suffix, in_path),
             skip_parameters=(override, in_query),
-            skip_in_path=(
-                f".{self.kwargs[suffix]}" if self.kwargs.get(suffix) else None,
-                # Not the default version, which another part of the path may contain.
-                request.version if isinstance(scheme, NamespaceVersioning) else self.kwargs.get(in_path),
-            ),
+            suffix=f".{self.kwargs[suffix]}" if self.kwargs.get(suffix) else None,
+            version=request.version if isinstance(scheme, NamespaceVersioning) else self.kwargs.get(in_path),
         )
 
     def get_idempotency_error_response(self, error: IdempotencyError) -> HttpResponse:

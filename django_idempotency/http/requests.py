@@ -106,7 +106,8 @@ def read_content(
     *,
     skip_arguments: Collection[str | None] = (),
     skip_parameters: Collection[str | None] = (),
-    skip_in_path: Iterable[object] = (),
+    suffix: str | None = None,
+    version: object = None,
 ) -> Content:
     """Return what a retry must repeat.
 
@@ -115,7 +116,8 @@ def read_content(
     :param args: the positional arguments of the view, and ``kwargs`` the others.
     :param skip_arguments: the names of arguments of the view to skip.
     :param skip_parameters: the names of parameters in the query string to skip.
-    :param skip_in_path: parts of the path to skip.
+    :param suffix: the format to skip in the path, such as ``.json``.
+    :param version: the version to skip in the path.
     """
     # The view may obey a header that replaces the method.
     overrides = (request.META[name] for name in _METHOD_OVERRIDES if name in request.META)
@@ -123,7 +125,7 @@ def read_content(
         method=" ".join([request.method or "", *overrides]),
         body=read_body(request),
         principal=find_user() or "",  # Its query takes a connection, which a slow upload must not hold.
-        url_kwargs=_read_url(request, args, kwargs, skip_arguments, skip_in_path),
+        url_kwargs=_read_url(args, kwargs, skip_arguments, _read_path(request, suffix, version)),
         query=remove_parameters(request.META.get("QUERY_STRING", ""), skip_parameters),
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),
     )
@@ -153,11 +155,7 @@ def remove_parameters(query: str, names: Collection[str | None]) -> str:
 
 
 def _read_url(
-    request: HttpRequest,
-    args: Iterable[Any],
-    kwargs: Mapping[str, Any],
-    skip_arguments: Collection[str | None],
-    skip_in_path: Iterable[object],
+    args: Iterable[Any], kwargs: Mapping[str, Any], skip_arguments: Collection[str | None], path: str
 ) -> dict[str, str]:
     """Return the arguments of the view, and the path.
 
@@ -166,7 +164,7 @@ def _read_url(
     """
     positional = {str(position): value for position, value in enumerate(args)}
     found = arguments_as_text({**positional, **kwargs}, skip_arguments)
-    found["the path"] = _read_path(request, skip_in_path)  # no argument has a name with spaces
+    found["the path"] = path  # no argument has a name with spaces
     if site := getattr(settings, "SITE_ID", None):
         # Each site of django.contrib.sites may have servers of its own, and share the database with the others.
         found["the site"] = str(site)
@@ -186,15 +184,18 @@ _SKIPPED = "\0"
 path without the first 1."""
 
 
-def _read_path(request: HttpRequest, skip: Iterable[object]) -> str:
+def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str:
     """Return the path as the server received it, since a middleware may have changed that of the request."""
     urlconf = get_urlconf() or settings.ROOT_URLCONF
-    path = _remove_language(request, urlconf)
-    for part in skip:
-        path = path.replace(str(part), _SKIPPED, 1) if part else path  # A converter may have made a number of it.
+    # A retry may leave out a suffix. What looks like the version may be the last digit of an id, so its place counts.
+    path = _skip(_skip(_remove_language(request, urlconf), suffix).rstrip(f"/{_SKIPPED}"), version)
     # A host may have URL patterns of its own, to which the same path means something else.
     own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or _as_text(urlconf)
-    return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}".rstrip(f"/{_SKIPPED}")
+    return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}"
+
+
+def _skip(path: str, part: object) -> str:
+    return path.replace(str(part), _SKIPPED, 1) if part else path  # A converter may have made a number of it.
 
 
 def _remove_language(request: HttpRequest, urlconf: Any) -> str:

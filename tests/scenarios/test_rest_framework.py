@@ -258,6 +258,13 @@ class TestRepresentations:
         assert again.headers["Content-Type"] == first.headers["Content-Type"]
         assert handler.entered == 1
 
+    def test_the_last_digit_of_an_id_is_not_the_version(self, site):
+        scheme = type("Scheme", (NamespaceVersioning,), {"allowed_versions": ("1", "2"), "default_version": "1"})
+        view = viewset(Handling(answers()), {}, versioning_class=scheme)
+        site.urlpatterns += [path("shops/2/", view), path("shops/21/", view)]
+        assert site.send(to="/shops/2/").status_code == 201
+        assert problem(site.send(to="/shops/21/")) == "key-reused"
+
     def test_what_is_only_called_a_version_is_an_argument(self, site):
         view = viewset(Handling(answers()), {}, versioning_class=QueryParameterVersioning)
         site.urlpatterns.append(path("drafts/<str:version>/", view))
