@@ -82,7 +82,8 @@ def _read_fields(request: Any) -> Any:
         return request.data
     if request.content_type == "application/x-www-form-urlencoded" and not looks_like_json(request.body):
         # Not request.POST: Django parses no PATCH, which htmx can send, and no other charset, which PayPal can send.
-        return QueryDict(request.body, encoding=request.encoding)
+        # A key is ASCII. The charset of the client could be one that takes seconds to decode, such as punycode.
+        return QueryDict(request.body)
     if request.content_type == "multipart/form-data":
         return _read_multipart(request)
     # Some providers, such as Amazon SNS, send JSON as text/plain.

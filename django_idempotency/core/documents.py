@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from decimal import Decimal
@@ -17,6 +18,8 @@ _WHOLE = 1e16
 _DEEPEST = 100
 # In bits: about 4,000 digits. Python reads 4,300 at most (sys.int_info.default_max_str_digits).
 _WIDEST = 13_000
+
+_NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
 
 class NotStorable(LoggableError, TypeError):
@@ -62,7 +65,8 @@ class _Copying:
                 if not isinstance(name, str):
                     raise NotStorable(f"{path} has a key that is a {type(name).__name__}: JSON has only strings.")
             return {
-                self._copy_text(name, f"a key of {path}"): self.copy(value[name], f"{path}.{name}", room - 1)
+                # Shortened, because each member copies the path, and a client may have chosen the name.
+                self._copy_text(name, f"a key of {path}"): self.copy(value[name], f"{path}.{name[:40]}", room - 1)
                 for name in self.order(value)
             }
         if isinstance(value, list | tuple):
@@ -70,7 +74,7 @@ class _Copying:
         return self._copy_text(value, path) if isinstance(value, str) else _copy_leaf(value, path)
 
     def _copy_text(self, value: str, path: str) -> str:
-        if self.is_stored and ("\0" in value or any("\ud800" <= character <= "\udfff" for character in value)):
+        if self.is_stored and _NOT_STORABLE.search(value):
             raise NotStorable(f"{path} holds a NUL or a lone surrogate, which PostgreSQL cannot store.")
         return str.__str__(value)
 

@@ -54,8 +54,8 @@ _CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, Ht
 
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
-_LARGEST_UNPACKED = 16 * 1024 * 1024
-"""A few kilobytes of gzip can hold gigabytes. A larger body is sent as it was recorded."""
+_LARGEST_UNPACKED = 1024 * 1024
+"""A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
 
 _IS_JSON = re.compile(r"application/([^;]+\+)?json\s*(;|$)", re.IGNORECASE)
 

@@ -161,3 +161,8 @@ def test_a_document_is_equal_to_what_it_was_made_of_and_is_its_own_document(valu
 def test_a_name_of_a_client_cannot_clear_the_terminal_that_shows_the_error():
     with pytest.raises(NotStorable, match=r"^parameters\.\\x1b\[2J holds a NUL"):
         as_document({"\x1b[2J": "\0"}, "parameters")
+
+
+def test_a_long_name_is_not_copied_for_each_of_its_members():
+    with pytest.raises(NotStorable, match=r"^parameters\.k{40}\[1\] holds a NUL"):
+        as_document({"k" * 1000: [0, "\0"]}, "parameters")

@@ -64,6 +64,13 @@ def test_a_field_of_a_form():
     assert read_key(from_paypal, from_body("txn_id")) == "t-1"
 
 
+def test_a_form_is_not_decoded_by_the_charset_of_its_client():
+    request = RequestFactory().patch(
+        "/", b"_idempotency_key=k-1", "application/x-www-form-urlencoded; charset=punycode"
+    )
+    assert read_key(request, from_form) == "k-1"
+
+
 def test_a_field_of_a_form_that_is_sent_by_patch():
     """As htmx does. Django parses only the forms of a POST."""
     request = RequestFactory().patch("/", "_idempotency_key=k-1&name=x", "application/x-www-form-urlencoded")

@@ -285,7 +285,7 @@ def test_a_body_that_only_claims_to_be_gzip_is_sent_as_it_was():
 
 
 def test_a_body_that_would_fill_the_memory_is_sent_as_it_was():
-    response = HttpResponse(gzip.compress(bytes(20 * 2**20)), headers={"Content-Encoding": "gzip"})
+    response = HttpResponse(gzip.compress(bytes(2**20 + 1)), headers={"Content-Encoding": "gzip"})
     replayed = again(response, accept_encoding="identity", max_response_bytes=2**20)
     assert (replayed.content, replayed["Content-Encoding"]) == (response.content, "gzip")
 
