@@ -30,12 +30,14 @@ def views_in_use() -> list[ViewInUse]:
 
 def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
     frameworks = [each for each in (http_inspection, drf_inspection(), ninja_inspection()) if each is not None]
-    protections: dict[tuple[object, ...], Protection] = {}
+    protections: dict[tuple[str, int], list[Protection]] = {}
     for view in views:
         for each in [each for framework in frameworks for each in framework.find_protections(view)]:
-            # A viewset has a URL for its list and another one for each object.
-            protections.setdefault((each.view, each.identity), each)
-    return list(protections.values())
+            # A view can have several URLs, and as_view() can give each of them another policy.
+            known = protections.setdefault((each.view, each.identity), [])
+            if all(each.policy != other.policy for other in known):
+                known.append(each)
+    return [each for known in protections.values() for each in known]
 
 
 def drf_inspection() -> ModuleType | None:
