@@ -129,7 +129,8 @@ def _describe(report: ShowReport, record: Any) -> Iterator[str]:
     if body := report.bodies.get(record.pk):
         _, text = _read_body(body)
         yield ""
-        yield from map(visible, (text or "").splitlines())
+        # As bytes, because a text also ends its lines at characters that JSON does not escape, such as U+0085.
+        yield from (visible(line.decode()) for line in (text or "").encode().splitlines())
 
 
 def _fields(record: Any) -> Iterator[tuple[str, object]]:

@@ -27,6 +27,7 @@ from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..signals import counted
 from ..storage.connecting import background_connection, background_round
 from ..storage.errors import error_class
+from ..storage.schema import is_missing
 from . import history
 from .history import Line
 
@@ -87,7 +88,8 @@ class Tally:
                 for line, n in taken.items():
                     self._add(line, n)
                 self._lost += lost
-            logger.warning("Counts could not be written, and are kept: %s", error_class(error))
+            advice = " Run manage.py migrate django_idempotency." if is_missing(error) else ""
+            logger.warning("Counts could not be written, and are kept: %s.%s", error_class(error), advice)
             return False
         if lost:
             logger.warning("%d counts are lost: they could not be written for too long.", lost)

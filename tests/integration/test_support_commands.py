@@ -193,10 +193,10 @@ def test_a_body_is_printed_on_request_only(keys):
 
 def test_control_characters_do_not_reach_the_terminal(keys):
     """A view may take its key from a client's body, and a body may quote anybody."""
-    claim = keys.sealed(new_claim(key="order\x1b[2J\n7"), RecordedResponse(200, (), b"one\x1b[2J\ntwo"))
+    claim = keys.sealed(new_claim(key="order\x1b[2J\n7"), RecordedResponse(200, (), b"one\x1b[2J\ntwo\xc2\x85!"))
     out, _ = command("show", str(claim.id), "--body")
     assert "  key          order\\x1b[2J\\n7\n" in out
-    assert out.endswith("\none\\x1b[2J\ntwo\n")
+    assert out.endswith("\none\\x1b[2J\ntwo\\x85!\n")
 
 
 # --- release ---

@@ -8,6 +8,7 @@ import threading
 from unittest.mock import Mock
 
 import pytest
+from django.db import OperationalError
 
 from django_idempotency.monitoring import counting
 from django_idempotency.monitoring.counting import Tally
@@ -88,6 +89,13 @@ def test_what_cannot_be_written_is_kept_with_what_comes_meanwhile(tally, clock, 
     paper.error = None
     assert tally.flush()
     assert paper.written == [{(10, "a", "new"): 2, (11, "a", "new"): 1}]
+
+
+def test_the_log_says_what_to_run_if_the_table_is_missing(tally, paper, caplog):
+    tally.add("a", "new")
+    paper.error = OperationalError("no such table: idempotency_count")
+    assert not tally.flush()
+    assert "manage.py migrate" in caplog.text
 
 
 def test_what_is_kept_has_a_bound_and_the_log_says_what_is_lost(tally, paper, caplog, monkeypatch):
