@@ -9,7 +9,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from time import monotonic
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
@@ -62,6 +63,12 @@ class KeyedRequest:
     content: Content
     age: float | None = None
     counted_as: RequestOutcome | None = None
+    arrived_at: float = field(default_factory=monotonic)
+
+    @property
+    def present_age(self) -> float:
+        """Its age now, or 0. While it waited, such as for a connection, the record of its key may have expired."""
+        return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
 
 
 @dataclass(frozen=True)
@@ -100,6 +107,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         raise
     if replay is None:
         return attempt
+    logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
 
@@ -160,7 +168,6 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     if record is not None:
         _check_same_request(record, attempt.row)
         if record.response is not None:
-            logger.info("%s is replayed.", attempt.row.id)
             attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
             return Replay(record.response)
@@ -170,9 +177,10 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
         if record is None:
             attempt.release()
-        raise TooLate(request.age or 0.0, attempt.policy.retention.total_seconds())
+        raise TooLate(request.present_age, attempt.policy.retention.total_seconds())
     if record is None:
-        logger.info("%s is claimed.", attempt.row.id)
+        # Not INFO: a log handler that writes to the database would do so in the transaction of each request.
+        logger.debug("%s is claimed.", attempt.row.id)
     elif attempt.take_over(record):
         logger.warning("%s is taken over: its lease expired in attempt %d.", attempt.row.id, record.attempts)
     else:
@@ -202,7 +210,7 @@ def _decide_arrival(request: KeyedRequest, policy: ResolvedPolicy, taken_over: R
     if request.counted_as is not None:
         return request.counted_as
     has_begun = taken_over is not None and taken_over.progress is not None
-    if request.age is not None and request.age > policy.retention.total_seconds() and not has_begun:
+    if request.present_age > policy.retention.total_seconds() and not has_begun:
         return RequestOutcome.LATE  # The record of an earlier attempt may be gone.
     return RequestOutcome.NEW if taken_over is None else RequestOutcome.TAKEOVER
 

@@ -126,7 +126,7 @@ class InsideTestCase(TestCase):
         assert connections["default"].in_atomic_block
 
     def test_the_tests_own_data_is_there_before_and_after(self):
-        with self.assertLogs("django_idempotency", logging.INFO):
+        with self.assertLogs("django_idempotency", logging.DEBUG):
             execution = begin(IdempotencyMode.ATOMIC)
         assert store_for("default").find(record_id(SCOPE, "k")).state is State.IN_FLIGHT
         execution.finish(HandlerResult(201, lambda: CREATED))

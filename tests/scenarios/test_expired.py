@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import time
+from datetime import timedelta
+
 import pytest
 from django.utils import timezone
 
+from django_idempotency.claims import claiming
 from django_idempotency.models import IdempotencyKey
 
-from .site import Handling, records, rows
+from .site import Handling, problem, records, rows
 from .table import answers
 from .ways import viewset
 
@@ -22,3 +26,12 @@ def test_it_runs_as_new_with_the_expired_record_and_without_it(site, mode):
     assert (rows(), records("sealed")) == (2, 1)
     IdempotencyKey.objects.all().delete()
     assert site.send().status_code == 201
+
+
+def test_a_retry_that_becomes_late_while_it_waits_is_refused(site, settings, monkeypatch):
+    settings.IDEMPOTENCY = {"FIRST_SENT_HEADER": "First-Sent", "RETENTION": timedelta(hours=1)}
+    site.add(viewset(Handling(answers()), {"refuse_late": True}))
+    headers = {"First-Sent": f"@{time.time() - 3500:.0f}"}
+    assert site.send("at-once", headers=headers).status_code == 201
+    monkeypatch.setattr(claiming, "monotonic", lambda: time.monotonic() + 200)
+    assert problem(site.send("after-a-wait", headers=headers)) == "too-late"

@@ -6,6 +6,7 @@ import logging
 import re
 
 import pytest
+from django.db import connection
 from django.http import HttpResponse
 from django.utils.log import AdminEmailHandler
 from django.views.debug import SafeExceptionReporterFilter
@@ -54,7 +55,7 @@ def test_a_line_for_each_decision(site, lines, mode):
 
     site.send(KEY, BODY)
     record = str(IdempotencyKey.objects.get().pk)
-    assert lines() == [f"INFO {record} is claimed.", f"INFO {record} is sealed with 201."]
+    assert lines() == [f"INFO {record} is sealed with 201."]
     site.send(KEY, BODY)
     assert lines() == [f"INFO {record} is replayed."]
     site.send(KEY, {"other": 1})
@@ -66,10 +67,16 @@ def test_a_release_says_so(site, lines):
     site.add(viewset(Handling(answers(400), answers(500), answers()), {}))
     for _ in range(2):
         site.send(KEY, BODY)
-        claimed, released = lines()
-        record = claimed.split()[1]
-        assert (claimed, released.split()[:4]) == (f"INFO {record} is claimed.", ["INFO", record, "is", "released."])
-        assert_about_nobody([claimed, released])
+        (released,) = lines()
+        assert re.fullmatch(r"INFO [0-9a-f-]{36} is released\.", released)
+
+
+def test_no_line_of_a_success_or_its_replay_is_written_in_a_transaction(site, lines, mode, caplog, monkeypatch):
+    """A handler that writes to the database would hold its lock, and a connection, while others wait for both."""
+    in_transaction = []
+    monkeypatch.setattr(caplog.handler, "emit", lambda record: in_transaction.append(connection.in_atomic_block))
+    site.add(viewset(Handling(answers()), {"mode": mode}))
+    assert (site.send().status_code, site.send().status_code, in_transaction) == (201, 201, [False, False])
 
 
 def test_nobody_is_spoken_of(site, lines, case, mode):

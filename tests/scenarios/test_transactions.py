@@ -742,7 +742,7 @@ class TestWhatDoesNotReturn:
     def test_between_claim_and_handler_no_transaction_is_left_open(self, site, mode, monkeypatch):
         """A time limit can end a request anywhere. In a block that never ends, its thread would commit nothing more."""
         site.add(function(Handling(answers()), {"mode": mode}))
-        monkeypatch.setattr(claims.logger, "info", Mock(side_effect=SystemExit))
+        monkeypatch.setattr(claims.logger, "debug", Mock(side_effect=SystemExit))
         with pytest.raises(SystemExit):
             site.send()
         assert not connection.in_atomic_block
