@@ -155,7 +155,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         if own_id is None or options.get("task_id") != own_id or claim is None:
             return send(*args, **options)
         setattr(self.request, _KEPT_BACK, partial(send, *deepcopy(args), **options))
-        claim.after_end = self._send_unless_in_transaction
+        claim.after_end.append(self._send_unless_in_transaction)
         return self.AsyncResult(own_id)
 
     def _send_unless_in_transaction(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 
 from celery.signals import before_task_publish
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -23,7 +23,8 @@ def warn_if_early(sender: str, headers: Mapping[str, object] | None = None, **_:
         return  # self.retry() in a function under @once is meant for writes that are rolled back.
     connection = connections[claim.store.alias]
     if connection.in_atomic_block and not within_test_case(connection):
-        _warn(sender, endpoint_of(claim.row.scope), connection.alias)
+        # Not now: a log handler may queue a task too, and would wait for the connection that this one has taken.
+        claim.after_end.append(partial(_warn, sender, endpoint_of(claim.row.scope), connection.alias))
 
 
 before_task_publish.connect(warn_if_early)

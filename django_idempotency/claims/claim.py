@@ -99,8 +99,8 @@ class Claim:
         self.row = row
         self.policy = policy
         self.transactions = transactions
-        self.after_end: Callable[[], None] = lambda: None
-        """Is called when the transactions of the claim have ended, with any outcome."""
+        self.after_end: list[Callable[[], None]] = []
+        """They are called when the transactions of the claim have ended, with any outcome."""
         self._reporter = reporter
         self._arrival: RequestOutcome | None = None
         self._outer: Claim | None = None
@@ -224,7 +224,8 @@ class Claim:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:
                     self._reporter.report_end(outcome)
-            self.after_end()
+            for call in self.after_end:
+                call()
 
     def seal(self, response: RecordedResponse, *, durable: bool) -> None:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.

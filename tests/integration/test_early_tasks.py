@@ -50,6 +50,18 @@ def test_a_task_that_is_queued_before_the_commit_is_named_once(warnings_after, r
     assert warnings_after(receipt.delay, mode) == []
 
 
+@pytest.mark.django_db
+def test_the_warning_waits_until_the_task_is_queued(warnings_after, receipt, caplog):
+    """A log handler that queues a task would recurse, and wait for the broker's connection."""
+    meanwhile = []
+
+    def queue():
+        receipt.delay()
+        meanwhile.extend(each for each in caplog.records if each.name == "django_idempotency")
+
+    assert (len(warnings_after(queue)), meanwhile) == (1, [])
+
+
 def test_on_another_database_the_advice_names_that_one(any_alias, db, lab, settings, warnings_after, receipt):
     """delay_on_commit() would not wait for it."""
     alias = lab.session()
