@@ -173,9 +173,7 @@ class TransactionalClaim(Claim):
         self._notice_trouble()
         is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        # An exception handler may make 400 of any error, and the client would not repeat its request.
-        if decision is Decision.SEAL or result.status < 400 or result.exception is not None:
-            self._require_session()
+        self._require_session()  # A project may make 400 of any error, and the client would not repeat its request.
         self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved

@@ -333,12 +333,11 @@ class TestGoneMeanwhile:
     def test_the_session_ends_and_the_project_makes_400_of_every_error(self, site, mode):
         def handle(call):
             hang_up()
-            effect()
+            with pytest.raises(OperationalError):
+                effect()
+            return Reply(400)
 
-        def refuse(error, context):
-            return Response(status=400)
-
-        site.add(viewset(Handling(handle, answers()), {"mode": mode}, get_exception_handler=lambda view: refuse))
+        site.add(viewset(Handling(handle, answers()), {"mode": mode}))
         assert problem(site.send()) == "transaction-conflict"
         assert site.send().status_code == 201
 
