@@ -6,12 +6,14 @@ import logging
 import re
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from hashlib import sha256
 from typing import Any
 from uuid import UUID
 
 from django.conf import settings
+from django.core.exceptions import ValidationError
 from django.db import connection, connections, router
 from django.db.models import Model
 from django.utils.encoding import force_str
@@ -52,14 +54,16 @@ def written_to(model: type[Model]) -> str | None:
 def by_user(request: Any) -> str | None:
     """Return the authenticated user, such as ``auth.user:5``, or None. The credential does not matter."""
     user = getattr(request, "user", None)
-    pk = getattr(user, "pk", getattr(user, "id", None))  # A class that is no model may have only the second one.
+    pk = getattr(user, "pk", None)
+    if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
+        pk = getattr(user, "id", None)
     is_nobody = str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk)
     if not getattr(user, "is_authenticated", False) or is_nobody or _is_guest(request):
         return None
     if not isinstance(user, Model):
         cls = user.__class__  # not type(): request.user is a lazy object
         return f"{cls.__module__}.{cls.__qualname__}:{pk}"
-    return None if _is_new_each_time(user) else f"{_find_root(user._meta).label_lower}:{pk}"  # noqa: SLF001 - documented
+    return None if _is_new_each_time(user) else ":".join(_identify(user))
 
 
 def _is_guest(request: Any) -> bool:
@@ -90,7 +94,7 @@ def by_credential(request: Any) -> str | None:
     if isinstance(credential, Model):
         if str(credential.pk).strip() in _NOBODY or _is_new_each_time(credential) or _is_access_token(credential):
             return None
-        kind, secret = credential._meta.label_lower, str(credential.pk)  # noqa: SLF001 - documented
+        kind, secret = _identify(credential)
     elif _is_renewed(credential):
         return by_user(request)
     elif isinstance(credential, str | bytes | int | UUID) and str(credential).strip() not in _NOBODY:
@@ -152,6 +156,14 @@ def _is_access_token(row: Model) -> bool:
 def _is_new_each_time(row: Any) -> bool:
     """Return ``True`` if the row, and perhaps its primary key, was made for this request, ``False`` otherwise."""
     return row._state.adding and (row._meta.pk.has_default() or hasattr(row.pk, "resolve_expression"))  # noqa: SLF001
+
+
+def _identify(row: Model) -> tuple[str, str]:
+    """Return the model and the primary key of a row, as a retry will read them from the database."""
+    meta, pk = _find_root(row._meta), row.pk  # noqa: SLF001 - documented
+    with suppress(ValidationError):
+        pk = meta.pk.to_python(pk)  # A row that was just created has its UUID as it was given, perhaps in capitals.
+    return meta.label_lower, str(pk)
 
 
 def _find_root(meta: Any) -> Any:

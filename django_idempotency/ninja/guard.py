@@ -189,9 +189,9 @@ class _OperationSource(KeySource):
         return self._find_returned_user() or by_user(self.request)
 
     def _find_user(self) -> str | None:
-        """Return the user whom the authentication has returned, or has put into ``request.user``."""
+        """Return the user whom the authentication has put into ``request.user``, or else has returned."""
         is_set = getattr(self.request, "user", None) is not self.user_before
-        return self._find_returned_user() or (by_user(self.request) if is_set else None)
+        return (by_user(self.request) if is_set else None) or self._find_returned_user()
 
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""

@@ -78,6 +78,18 @@ def test_a_user_is_one_caller_by_whatever_model(model):
     assert by_user(request(model(pk=7))) == "auth.user:7"
 
 
+@each("model", [Staff, Customer])
+def test_so_is_a_row_that_is_a_credential(model):
+    assert by_credential(request(None, model(pk=7))) == by_credential(request(None, User(pk=7)))
+
+
+def test_a_user_whom_the_authentication_has_just_created_is_the_one_that_a_retry_reads():
+    pk = uuid4()
+    created = Member(id=pk.hex.upper())
+    created._state.adding = False
+    assert by_user(request(created)) == f"tests.member:{pk}"
+
+
 def test_pgschemas_keeps_the_schema_in_a_module_of_its_own(monkeypatch):
     assert schema_of_tenant() is None
     schema = SimpleNamespace(get_current_schema=lambda: SimpleNamespace(schema_name="acme"))
@@ -90,8 +102,9 @@ def test_users_that_are_no_models_are_told_apart_by_their_class():
     assert [by_user(request(user)) for user in users] == ["shop.tokens.TokenUser:abc", "partners.tokens.TokenUser:abc"]
 
 
-def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key():
-    class Claims:
+@each("base", [object, AnonymousUser])
+def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
+    class Claims(base):
         is_authenticated, id = True, 7
 
     assert by_user(request(Claims())).endswith("Claims:7")
