@@ -52,6 +52,7 @@ _CHUNK = 64 * 1024
 _FORM, _MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 _BROKEN_OFF = "the connection ended before it was complete"
+_IS_BROKEN_OFF = "_idempotency_is_broken_off"
 
 _CONTENT_HEADERS = (
     "HTTP_CONTENT_DISPOSITION",
@@ -97,9 +98,9 @@ class _UnreadBody:
             shutil.copyfileobj(self._request, file, _CHUNK)
         except OSError as error:  # such as of a full disk
             raise without_arguments(error) from error.__cause__
-        # If the connection broke, some servers end the body without an error.
+        # If the connection broke, some servers end the body without an error. So a permission gets none here either.
         if file.tell() < _find_least_length(self._request, self.source):
-            raise UnreadablePostError("The connection ended before the body was complete.")
+            setattr(self._request, _IS_BROKEN_OFF, True)
         # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
         if file.tell() and "wsgi.input" in self._request.META:
             self._request.META["wsgi.input"] = file
@@ -158,6 +159,9 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
         yield
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
+    finally:
+        if hasattr(request, _IS_BROKEN_OFF):  # The key may be in the missing part.
+            raise MalformedBody(_BROKEN_OFF)
     _rewind(request, is_parsed=is_parsed)
     _rewind_own(request, seen)
 
@@ -247,7 +251,7 @@ def read_body(request: HttpRequest) -> Body:
         is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
-    if not is_whole:
+    if not is_whole or hasattr(request, _IS_BROKEN_OFF):
         raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
@@ -440,6 +444,5 @@ def _normalize_media_type(name: str | None, parameters: Mapping[str, str | bytes
     """Return a media type without what a retry may change: the boundary, and a charset that is the default."""
     # The parameters of a request are text, and those of a file are bytes.
     given = sorted((key, force_str(value, "latin-1")) for key, value in (parameters or {}).items() if key != "boundary")
-    charset = settings.DEFAULT_CHARSET.lower()
-    defaults = {("charset", charset), ("charset", charset.replace("-", ""))}  # Many clients write utf8.
+    defaults = {("charset", "utf-8"), ("charset", "utf8")}  # Many clients write the second one.
     return (("", (name or "").lower()), *(pair for pair in given if (pair[0], pair[1].lower()) not in defaults))

@@ -92,6 +92,18 @@ class TestWhoReadsIt:
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
         assert (problem(response), handler.entered, records()) == ("malformed-body", 0, 0)
 
+    @pytest.mark.parametrize(("is_signed", "status"), [(False, 403), (True, 400)])
+    def test_a_permission_judges_such_a_body_as_without_a_key(self, site, is_signed, status):
+        class Signed(BasePermission):
+            def has_permission(self, request, view):
+                return request.stream.read() == b"1;10" and is_signed
+
+        handler = Handling(answers())
+        site.add(viewset(handler, {}, permission_classes=[Signed]))
+        sent = {"headers": {KEY: "a-key"}, "wsgi.input": io.BytesIO(b"1;10")}
+        response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
+        assert (response.status_code, handler.entered) == (status, 0)
+
 
 def test_an_unreadable_body_is_answered_as_without_a_key(site):
     def handle_exception(view, error):

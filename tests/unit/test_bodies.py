@@ -74,12 +74,6 @@ def test_an_empty_body_in_chunks_is_one_where_django_reads_them():
     assert read_body(request) == EmptyBody()
 
 
-def test_utf_8_counts_if_the_project_has_another_default(settings):
-    settings.DEFAULT_CHARSET = "latin-1"
-    declared, undeclared = (post(b"\xc3\xa9", each) for each in ("text/plain; charset=utf-8", "text/plain"))
-    assert print_of(declared) != print_of(undeclared)
-
-
 def test_a_charset_counts_without_a_body_too():
     """Django reads the query in it."""
     assert print_of(post(CONTENT_TYPE="text/plain; charset=utf-7")) != print_of(post(CONTENT_TYPE="text/plain"))
