@@ -127,4 +127,8 @@ def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, p
 
 def _wants_html(request: HttpRequest) -> bool:
     offered = ["application/problem+json", "application/json", "text/html"]
-    return request.get_preferred_type(offered) == "text/html"
+    # Django takes seconds for a very long header, and raises an error for an unknown charset in it.
+    try:
+        return len(request.headers.get("Accept", "")) < 1000 and request.get_preferred_type(offered) == "text/html"
+    except (LookupError, ValueError):
+        return False

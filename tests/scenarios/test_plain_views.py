@@ -147,6 +147,11 @@ class TestPeople:
         for accepts in ("*/*", "application/json", "application/problem+json", "", "text/html;q=0.1, */*"):
             assert problem(site.send(None, headers={"Accept": accepts})) == "missing-key", accepts
 
+    @pytest.mark.parametrize("accepts", ["text/html;a*=bogus''%41", "text/html," * 100], ids=["charset", "long"])
+    def test_so_is_a_client_that_no_browser_would_be(self, site, accepts):
+        site.add(function(Handling(answers()), {}))
+        assert problem(site.send(None, headers={"Accept": accepts})) == "missing-key"
+
     def test_what_the_client_sent_is_never_markup(self, site):
         site.add(function(Handling(answers()), {}))
         for key in ("<script>alert(1)</script>,", '"<b>'):
