@@ -266,7 +266,7 @@ class _ViewSource(KeySource):
         name, routed = getattr(handler, "__name__", ""), actions_of(view).get(method)
         action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
         is_usual = name in (method, routed) and action == routed and method == (request.method or "").lower()
-        self._handler = "" if is_usual else f"{method} {name} {action}"
+        self._handler = "" if is_usual else f"{method} {getattr(handler, '__qualname__', name)} {action}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
     def read_key(self) -> str | None:

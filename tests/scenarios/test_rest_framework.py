@@ -704,3 +704,20 @@ def test_a_raised_success_is_recorded_although_it_says_when_to_ask_again(site):
     first = site.send()
     assert (first.status_code, first["Retry-After"]) == (202, "2")
     assert_replays(site.send(), first)
+
+
+def test_handlers_of_two_classes_with_one_name_are_two_requests(site):
+    class Charge:
+        def handle(self, request):
+            return Response(status=201)
+
+    class Refund:
+        def handle(self, request):
+            return Response(status=201)
+
+    def initial(view, request):
+        view.post = {"charge": Charge, "refund": Refund}[request.headers["X-Action"]]().handle
+
+    site.add(api_class(Handling(answers()), {}, initial=initial))
+    assert site.send(headers={"X-Action": "charge"}).status_code == 201
+    assert problem(site.send(headers={"X-Action": "refund"})) == "key-reused"
