@@ -48,7 +48,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
     in_use = views_in_use()
     protections = protections_of(in_use)
     terms = terms_of(protections)
-    return [
+    messages = [
         *views.not_in_force(in_use),
         *views.wrapped_by_atomic(in_use),
         *(fault for protection in protections for fault in views.terms(protection)),
@@ -59,6 +59,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
         *views.template_response_middleware(protections),
         *unprotected_endpoints(),
     ]
+    return list({str(each): each for each in messages}.values())  # Two policies of one view can have the same fault.
 
 
 @register(TAG)

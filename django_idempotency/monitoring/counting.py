@@ -88,7 +88,9 @@ class Tally:
                 for line, n in taken.items():
                     self._add(line, n)
                 self._lost += lost
-            advice = " Run manage.py migrate django_idempotency." if is_missing(error) else ""
+            advice = ""
+            if is_missing(error):
+                advice = f" Run manage.py migrate django_idempotency --database {current().DATABASES[0]}."
             logger.warning("Counts could not be written, and are kept: %s.%s", error_class(error), advice)
             return False
         if lost:

@@ -1010,7 +1010,8 @@ class TestProjects:
     def test_each_policy_of_a_view_with_two_urls_is_judged(self, of_views, settings):
         settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.shop_by_host"]
         scoped = _Protected.as_view(idempotency_policy=IdempotencyPolicy(scope=by_header))
-        (message,) = of_views(scoped, _Protected.as_view(), _Protected.as_view())
+        optional = _Protected.as_view(idempotency_policy=IdempotencyPolicy(required=False))
+        (message,) = of_views(scoped, optional, _Protected.as_view())
         assert ids([message]) == {"W042"}
 
     def test_hosts_whose_views_are_in_other_urlconfs(self, of_views, settings):

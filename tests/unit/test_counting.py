@@ -95,7 +95,7 @@ def test_the_log_says_what_to_run_if_the_table_is_missing(tally, paper, caplog):
     tally.add("a", "new")
     paper.error = OperationalError("no such table: idempotency_count")
     assert not tally.flush()
-    assert "manage.py migrate" in caplog.text
+    assert "manage.py migrate django_idempotency --database default" in caplog.text
 
 
 def test_what_is_kept_has_a_bound_and_the_log_says_what_is_lost(tally, paper, caplog, monkeypatch):
