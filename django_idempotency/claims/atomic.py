@@ -168,12 +168,12 @@ class TransactionalClaim(Claim):
         """Return the response to seal, or None if the rules release the key.
 
         :raises BrokenTransaction: the view returned a success, and the transaction cannot commit.
-        :raises TransactionConflict: the view went on after its session had ended, which has undone its writes.
+        :raises TransactionConflict: the session of the database has ended, which has undone the writes of the view.
         """
         self._notice_trouble()
         is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        self._require_session()  # A project may make 400 of any error, and the client would not repeat its request.
+        self._require_session()  # A project may turn any error into a 400, which clients do not retry.
         self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved

@@ -98,7 +98,7 @@ class _UnreadBody:
             shutil.copyfileobj(self._request, file, _CHUNK)
         except OSError as error:  # such as of a full disk
             raise without_arguments(error) from error.__cause__
-        # If the connection broke, some servers end the body without an error. So a permission gets none here either.
+        # Some servers end a broken body silently. Only note that, so that a permission reads it as without a key.
         if file.tell() < _find_least_length(self._request, self.source):
             setattr(self._request, _IS_BROKEN_OFF, True)
         # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
@@ -168,7 +168,7 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
 
 @contextmanager
 def keep_place(request: Any, seen: Any) -> Iterator[None]:
-    """Let the code inside rewind the body. A parser that has begun in front, such as one of CSV, can go on afterwards.
+    """Restore the position in the body after this block, so that a lazy parser, such as one of CSV, can go on.
 
     :param seen: the request that the view gets.
     """

@@ -31,7 +31,7 @@ NEEDS_ATTENTION = 3
 """The exit status if the subcommand succeeded, and somebody has to look at what it found."""
 
 _REASONS = {
-    "42P01": "the table of keys is missing; run manage.py migrate django_idempotency first, with its --database",
+    "42P01": "the table of keys is missing; run manage.py migrate django_idempotency first, on this database",
     "55P03": "the table is locked by something else; try again when that has ended",
     "25006": "this database is read-only, a replica perhaps; name the alias of its primary",
 }
