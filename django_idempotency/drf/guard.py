@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.db import Error as DatabaseFailure
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, UnreadablePostError
 from django.http.response import HttpResponseBase
 from django.utils import functional
 from rest_framework import exceptions
@@ -123,6 +123,8 @@ class Guard:
         def note_and_handle(exc: Exception) -> Any:
             if is_out_of_reach(exc) and self._find_unclaimed():
                 raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
+            if isinstance(exc, UnreadablePostError) and not self._was_reached:
+                exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
             return handle_exception(exc)
 
@@ -266,7 +268,7 @@ class _ViewSource(KeySource):
         name, routed = getattr(handler, "__name__", ""), actions_of(view).get(method)
         action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
         is_usual = name in (method, routed) and action == routed and method == (request.method or "").lower()
-        self._handler = "" if is_usual else f"{method} {getattr(handler, '__qualname__', name)} {action}"
+        self._handler = "" if is_usual else f"{method} {name} {getattr(handler, '__qualname__', '')} {action}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
     def read_key(self) -> str | None:

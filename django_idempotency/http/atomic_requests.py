@@ -42,10 +42,10 @@ def transactions_of(
         if connections.settings[alias]["ATOMIC_REQUESTS"] and alias not in opted_out
     }
     found = {alias: blocks[0] if len(blocks) == 1 else None for alias, blocks in open_blocks.items() if blocks}
-    may_be_ours = found and current_claim.get() is None and callback and is_target(_find_wrapped(open_blocks, match))
     # A batch may make a request for each of its items.
-    owners = (vars(block).setdefault(_REQUEST, request) for block in found.values() if block)
-    are_ours = may_be_ours and all(owner is request for owner in owners)
+    is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
+    may_be_ours = found and is_own and current_claim.get() is None and callback
+    are_ours = may_be_ours and is_target(_find_wrapped(open_blocks, match))
     return RequestTransactions(found if are_ours else {}, on_reopen)
 
 

@@ -52,7 +52,6 @@ _CHUNK = 64 * 1024
 _FORM, _MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
 
 _BROKEN_OFF = "the connection ended before it was complete"
-_IS_BROKEN_OFF = "_idempotency_is_broken_off"
 
 _CONTENT_HEADERS = (
     "HTTP_CONTENT_DISPOSITION",
@@ -98,9 +97,9 @@ class _UnreadBody:
             shutil.copyfileobj(self._request, file, _CHUNK)
         except OSError as error:  # such as of a full disk
             raise without_arguments(error) from error.__cause__
-        # Some servers end a broken body silently. Only note that, so that a permission reads it as without a key.
+        # If the connection broke, some servers end the body without an error.
         if file.tell() < _find_least_length(self._request, self.source):
-            setattr(self._request, _IS_BROKEN_OFF, True)
+            raise UnreadablePostError("The connection ended before the body was complete.")
         # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
         if file.tell() and "wsgi.input" in self._request.META:
             self._request.META["wsgi.input"] = file
@@ -159,9 +158,6 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
         yield
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
-    finally:
-        if hasattr(request, _IS_BROKEN_OFF):  # The key may be in the missing part.
-            raise MalformedBody(_BROKEN_OFF)
     _rewind(request, is_parsed=is_parsed)
     _rewind_own(request, seen)
 
@@ -173,8 +169,9 @@ def keep_place(request: Any, seen: Any) -> Iterator[None]:
     :param seen: the request that the view gets.
     """
     content_type = request.content_type or ""
-    is_parsed_at_once = _is_json(content_type) or content_type in (_FORM, _MULTIPART)
-    streams = () if is_parsed_at_once else (vars(each).get("_stream") for each in (request, seen))
+    has_data = not isinstance(vars(seen).get("_full_data", object), type)  # DRF's marker for no data is a class.
+    may_go_on = has_data and not _is_json(content_type) and content_type not in (_FORM, _MULTIPART)
+    streams = (vars(each).get("_stream") for each in (request, seen)) if may_go_on else ()
     places = [(each, each.tell()) for each in streams if each and _is_file(each) and not each.closed and each.tell()]
     yield
     for stream, place in places:
@@ -251,7 +248,7 @@ def read_body(request: HttpRequest) -> Body:
         is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
     except UnreadablePostError as error:
         raise MalformedBody(_BROKEN_OFF) from error
-    if not is_whole or hasattr(request, _IS_BROKEN_OFF):
+    if not is_whole:
         raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)

@@ -72,6 +72,15 @@ class TestWhoReadsIt:
             response = site.send(str(number), body, content_type=content_type)
             assert response.json() == len(body)
 
+    def test_the_view_after_a_permission_that_has_checked_a_signature(self, site):
+        class Signed(BasePermission):
+            def has_permission(self, request, view):
+                return request.stream.read() == b"1;10"
+
+        echo = Handling(lambda call: Reply(201, call.request.stream.read().decode()))
+        site.add(viewset(echo, {}, permission_classes=[Signed]))
+        assert site.send(body=b"1;10", content_type="text/csv").json() == "1;10"
+
     def test_the_view_after_a_permission_class(self, site):
         class Reads(BasePermission):
             def has_permission(self, request, view):
@@ -92,17 +101,18 @@ class TestWhoReadsIt:
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
         assert (problem(response), handler.entered, records()) == ("malformed-body", 0, 0)
 
-    @pytest.mark.parametrize(("is_signed", "status"), [(False, 403), (True, 400)])
-    def test_a_permission_judges_such_a_body_as_without_a_key(self, site, is_signed, status):
-        class Signed(BasePermission):
-            def has_permission(self, request, view):
-                return request.stream.read() == b"1;10" and is_signed
+    @pytest.mark.parametrize("reader", ["check_permissions", "get_idempotency_policy"])
+    def test_nor_does_code_in_front_of_the_view_get_such_a_body(self, site, reader):
+        """It could find no key in it, and let the view run without protection."""
+
+        def read(view, *args):
+            view.request.stream.read()
 
         handler = Handling(answers())
-        site.add(viewset(handler, {}, permission_classes=[Signed]))
+        site.add(viewset(handler, {}, **{reader: read}))
         sent = {"headers": {KEY: "a-key"}, "wsgi.input": io.BytesIO(b"1;10")}
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
-        assert (response.status_code, handler.entered) == (status, 0)
+        assert (response.status_code, handler.entered) == (400, 0)
 
 
 def test_an_unreadable_body_is_answered_as_without_a_key(site):

@@ -706,17 +706,11 @@ def test_a_raised_success_is_recorded_although_it_says_when_to_ask_again(site):
     assert_replays(site.send(), first)
 
 
-def test_handlers_of_two_classes_with_one_name_are_two_requests(site):
-    class Charge:
-        def handle(self, request):
-            return Response(status=201)
-
-    class Refund:
-        def handle(self, request):
-            return Response(status=201)
-
+@pytest.mark.parametrize("attribute", ["__name__", "__qualname__"])
+def test_handlers_that_differ_in_their_name_or_their_class_are_two_requests(site, attribute):
     def initial(view, request):
-        view.post = {"charge": Charge, "refund": Refund}[request.headers["X-Action"]]().handle
+        view.post = lambda request: Response(status=201)
+        setattr(view.post, attribute, request.headers["X-Action"])
 
     site.add(api_class(Handling(answers()), {}, initial=initial))
     assert site.send(headers={"X-Action": "charge"}).status_code == 201
