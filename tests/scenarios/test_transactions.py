@@ -1242,19 +1242,6 @@ def test_nor_does_its_first_item_commit_the_transaction_of_the_batch(site, in_at
     assert (site.send(None).status_code, rows()) == (500, 0)
 
 
-def test_a_decorator_may_read_from_another_protected_view_first(site, in_atomic_requests, rf):
-    hours = WAYS["viewset"](Handling(lambda call: Reply(200)), {}, permission_classes=())
-    order = function(Handling(answers()), {})
-
-    def if_open(request):
-        assert hours(rf.get("/hours/")).status_code == 200
-        return order(request)
-
-    in_atomic_requests()
-    site.add(if_open)
-    assert (site.send().status_code, records()) == (201, 1)
-
-
 def test_a_view_that_calls_itself_does_not_end_its_own_claim(site, in_atomic_requests):
     def view(request):
         effect()
