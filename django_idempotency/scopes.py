@@ -161,8 +161,9 @@ def _is_new_each_time(row: Any) -> bool:
 def _identify(row: Model) -> tuple[str, str]:
     """Return the model and the primary key of a row, as a retry will read them from the database."""
     meta, pk = _find_root(row._meta), row.pk  # noqa: SLF001 - documented
-    with suppress(ValidationError):
-        pk = meta.pk.to_python(pk)  # A row that was just created has its UUID as it was given, perhaps in capitals.
+    if not row._state.adding:  # noqa: SLF001 - Of a token, "007" and "7" can be two people.
+        with suppress(ValidationError, TypeError, ValueError):
+            pk = meta.pk.to_python(pk)  # A row that was just created has its UUID as it was given, such as in capitals.
     return meta.label_lower, str(pk)
 
 

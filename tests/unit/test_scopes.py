@@ -90,6 +90,10 @@ def test_a_user_whom_the_authentication_has_just_created_is_the_one_that_a_retry
     assert by_user(request(created)) == f"tests.member:{pk}"
 
 
+def test_the_id_of_a_user_that_is_not_saved_counts_as_it_was_given():
+    assert by_user(request(User(pk="007"))) == "auth.user:007"
+
+
 def test_pgschemas_keeps_the_schema_in_a_module_of_its_own(monkeypatch):
     assert schema_of_tenant() is None
     schema = SimpleNamespace(get_current_schema=lambda: SimpleNamespace(schema_name="acme"))
