@@ -507,7 +507,7 @@ def test_by_user_prefers_the_user_in_the_request_to_a_technical_one(site, settin
     api, publish = add_api(site, auth=authenticate)
     add_payments(api)
     publish()
-    for name in ("ann", "bob"):
+    for name in ("ann", "bob", "ann"):
         site.send(to="/api/pay", body={"amount": 5}, headers={"X-Key": name}, user=None)
     assert rows() == 2
 

@@ -246,6 +246,7 @@ def test_a_call_of_a_view_without_a_key_is_no_such_task(site, rf):
         api = WAYS["function"](Handling(lambda call: Reply(400)), {"required": False})
         form = Order(request.POST)
         form.add_error(None, api(rf.post("/")).reason_phrase)
+        assert records() == 1, "the key is claimed"
         return page(request, form)
 
     site.add(idempotent_view(endpoint="order")(order))
