@@ -9,8 +9,8 @@ import pytest
 
 from example_project.faultproxy import Fault, FaultProxy
 from example_project.payments.models import Charge
+from tests.support.recipes import find_recipe
 from tests.support.servers import served
-from tests.support.walkthrough import REPOSITORY, blocks_of
 
 pytestmark = pytest.mark.full
 
@@ -22,8 +22,7 @@ def api(django_db_setup):
 
 
 def client_of_the_guide(library, url, token):
-    guide = (REPOSITORY / "docs/how-to/python-clients.md").read_text(encoding="utf-8")
-    (code,) = [block.text for block in blocks_of(guide) if block.text.startswith(f"import {library}\n")]
+    code = find_recipe("python-clients.md", f"import {library}\n")
     names = {}
     exec(code.replace("https://api.example.com", url).replace("Token ...", f"Token {token}"), names)
     return names["send"], names.get("api") or names["session"]

@@ -62,8 +62,9 @@ from django_idempotency.retention.intervals import find_missing, reach_of
 from django_idempotency.routers import KeyRouter
 from django_idempotency.scopes import GENERIC, by_user
 from example_project.payments.models import Account
+from tests.support.recipes import run_recipe
 from tests.support.tables import each
-from tests.support.walkthrough import REPOSITORY, blocks_of
+from tests.support.walkthrough import REPOSITORY
 
 LEASED = IdempotencyMode.LEASED
 
@@ -303,12 +304,10 @@ class TestSettings:
         settings.CORS_ALLOW_ALL_ORIGINS = True
         messages = check_settings()
         assert (len(messages), ids(messages)) == (2, {"W015"})
-        guide = (REPOSITORY / "docs/how-to/browser-clients.md").read_text(encoding="utf-8")
-        (lines,) = [block.text for block in blocks_of(guide) if block.language == "python"]
-        exec(lines, added := {})
-        settings.CORS_ALLOW_HEADERS, settings.CORS_EXPOSE_HEADERS = added["CORS_ALLOW_HEADERS"], ["*"]
+        added = run_recipe("browser-clients.md", "CORS_ALLOW_HEADERS")
+        settings.CORS_ALLOW_HEADERS, settings.CORS_EXPOSE_HEADERS = added.CORS_ALLOW_HEADERS, ["*"]
         assert check_settings() == []
-        settings.CORS_EXPOSE_HEADERS = added["CORS_EXPOSE_HEADERS"]
+        settings.CORS_EXPOSE_HEADERS = added.CORS_EXPOSE_HEADERS
         assert check_settings() == []
         asked = {"Origin": "https://shop.example", "Access-Control-Request-Method": "POST"}
         preflight = client.options("/api/charges/", headers=asked)

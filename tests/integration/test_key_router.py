@@ -20,16 +20,10 @@ from django_idempotency.recovery import sweeping
 from django_idempotency.routers import KeyRouter
 from tests.support.laboratory import LaboratoryFile
 from tests.support.modes import TRANSACTIONAL
-from tests.support.walkthrough import REPOSITORY, blocks_of
+from tests.support.recipes import run_recipe
 from tests.support.workshops import run_once
 
-
-def from_the_guide(word, **names):
-    """What the code of the guide that has this word in it defines."""
-    page = REPOSITORY / "docs/how-to/several-servers.md"
-    (code,) = [block.text for block in blocks_of(page.read_text(encoding="utf-8")) if f" {word}" in block.text]
-    exec(code, names)
-    return names
+GUIDE = "several-servers.md"
 
 
 @pytest.fixture
@@ -38,7 +32,7 @@ def eu(any_alias, db, settings, sqlite_file):
     settings.DATABASE_ROUTERS = [KeyRouter("auth.Group")]
     made = LaboratoryFile(sqlite_file)
     alias = made.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": from_the_guide("KeyRouter")["region_of"]}
+    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": run_recipe(GUIDE, "KeyRouter").region_of}
     with connections[alias].schema_editor() as editor:
         editor.create_model(Group)
     yield alias
@@ -108,7 +102,7 @@ def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
         def delay(self, pk, alias):
             sent.append((alias, IdempotencyKey.objects.using(alias).get().state))
 
-    sent, pay = [], from_the_guide("pay", send_receipt=Receipt())["pay"]
+    sent, pay = [], run_recipe(GUIDE, "def pay", send_receipt=Receipt()).pay
 
     def found(request):
         pay(Group(name="night shift"))

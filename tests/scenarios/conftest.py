@@ -98,3 +98,12 @@ def in_atomic_requests(monkeypatch):
         monkeypatch.setitem(connections.settings[alias], "ATOMIC_REQUESTS", on)
 
     return switch
+
+
+@pytest.fixture
+def templates(settings):
+    """The text of each template, by its name. A test fills it."""
+    texts = {}
+    loaders = [("django.template.loaders.locmem.Loader", texts)]
+    settings.TEMPLATES = [{"BACKEND": settings.TEMPLATES[0]["BACKEND"], "OPTIONS": {"loaders": loaders}}]
+    return texts

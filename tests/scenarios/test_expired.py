@@ -35,3 +35,13 @@ def test_a_retry_that_becomes_late_while_it_waits_is_refused(site, settings, mon
     assert site.send("at-once", headers=headers).status_code == 201
     monkeypatch.setattr(claiming, "monotonic", lambda: time.monotonic() + 200)
     assert problem(site.send("after-a-wait", headers=headers)) == "too-late"
+
+
+def test_a_longer_retention_lets_a_retry_run_that_was_refused_as_late(site, settings):
+    """The guide to late keys warns of this."""
+    first_sent = {"First-Sent": f"@{time.time() - 7200:.0f}"}
+    site.add(viewset(Handling(answers()), {"refuse_late": True}))
+    settings.IDEMPOTENCY = {"FIRST_SENT_HEADER": "First-Sent", "RETENTION": timedelta(hours=1)}
+    assert problem(site.send(headers=first_sent)) == "too-late"
+    settings.IDEMPOTENCY = {"FIRST_SENT_HEADER": "First-Sent", "RETENTION": timedelta(hours=3)}
+    assert (site.send(headers=first_sent).status_code, rows()) == (201, 1)

@@ -145,11 +145,8 @@ def test_so_does_a_page_with_several_forms(site):
     assert rows() == 1
 
 
-def test_so_does_a_page_of_the_rest_framework(site, settings):
-    pages = {"order.html": "{{ serializer.errors }}"}
-    loaders = [("django.template.loaders.locmem.Loader", pages)]
-    engine = "django.template.backends.django.DjangoTemplates"
-    settings.TEMPLATES = [{"BACKEND": engine, "OPTIONS": {"loaders": loaders}}]
+def test_so_does_a_page_of_the_rest_framework(site, templates):
+    templates["order.html"] = "{{ serializer.errors }}"
 
     class Amount(serializers.Serializer):
         amount = serializers.IntegerField()

@@ -23,6 +23,7 @@ from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.operations import derive_key, operation
 from django_idempotency.signals import RequestOutcome, counted, report
+from tests.support.recipes import find_recipe, run_recipe
 from tests.support.walkthrough import REPOSITORY, blocks_of
 
 # What takes fields of a policy as keywords, beside the policy itself.
@@ -100,21 +101,17 @@ def test_overridden_methods_are_hooks() -> None:
 
 
 def test_the_recipe_for_derived_keys_makes_the_keys_of_this_package() -> None:
-    page = REPOSITORY / "docs/how-to/derived-keys.md"
-    (recipe,) = [block.text for block in blocks_of(page.read_text(encoding="utf-8")) if "sha256" in block.text]
-    names: dict[str, Any] = {}
-    exec(recipe, names)
+    derived = run_recipe("derived-keys.md", "sha256").derived
     for parts in (
         ("a", "b", "c"),
         ("auth.user:5 payments.card_payment:POST", "order-1", "authorise"),
         ("Zoë ✓", "ключ", "😀"),
     ):
-        assert names["derived"](*parts) == (derive_key(*parts), derive_key(*parts, hexadecimal=True))
+        assert derived(*parts) == (derive_key(*parts), derive_key(*parts, hexadecimal=True))
 
 
 def test_the_receiver_of_the_guide_is_still_there_when_ready_has_ended(capsys: pytest.CaptureFixture[str]) -> None:
-    page = REPOSITORY / "docs/how-to/metrics.md"
-    (example,) = [block.text for block in blocks_of(page.read_text(encoding="utf-8")) if ".connect(" in block.text]
+    example = find_recipe("metrics.md", ".connect(")
     before = list(counted.receivers)
     names: dict[str, Any] = {}
     exec(f"def ready():\n{indent(example, '    ')}", names)

@@ -1,0 +1,79 @@
+"""The rules for outcomes and the policies for secrets, as the guides print them: what does a retry get?"""
+
+from __future__ import annotations
+
+import gzip
+from types import SimpleNamespace
+
+import pytest
+from rest_framework.exceptions import APIException
+from rest_framework.viewsets import ViewSet
+
+from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.models import IdempotencyKey
+from tests.support.recipes import run_recipe
+
+from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
+from .table import answers, raises
+from .ways import viewset
+
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
+
+
+def send_three_times(site):
+    """Return the status of each response, and whether it is a replay."""
+    return [(response.status_code, REPLAYED in response) for response in (site.send() for _ in range(3))]
+
+
+def test_rules_by_status(site):
+    policy = run_recipe("outcomes.md", "by_status").OrderViewSet.idempotency_policy
+    site.add(viewset(Handling(answers(409), answers(404)), {}, idempotency_policy=policy))
+    assert send_three_times(site) == [(409, False), (404, False), (404, True)]
+
+
+def test_rules_by_exception(site):
+    guide = run_recipe("outcomes.md", "by_exception")
+    site.add(viewset(Handling(raises(guide.OutOfStock), raises(guide.SoldOutForGood)), {"outcomes": guide.RULES}))
+    assert send_three_times(site) == [(409, False), (409, False), (409, True)]
+
+
+def test_rules_by_a_function(site):
+    conflict = type("Conflict", (APIException,), {"status_code": 409})
+    handler = Handling(raises(lambda: conflict(code="try_again")), raises(conflict))
+    site.add(viewset(handler, {"outcomes": run_recipe("outcomes.md", "def decide").RULES}))
+    assert send_three_times(site) == [(409, False), (409, False), (409, True)]
+
+
+@pytest.mark.parametrize(("name", "kept"), [("ReturnsDeclines", 1), ("RaisesDeclines", 0)])
+def test_a_decline_is_replayed_and_keeps_its_row_only_if_it_is_returned(site, name, kept):
+    class Charges(IdempotencyMixin, getattr(run_recipe("outcomes.md", name), name), ViewSet):
+        def charge(self, request):
+            return SimpleNamespace(pk=str(effect().pk), status="declined")
+
+    site.add(Charges.as_view({"post": "create"}))
+    assert send_three_times(site) == [(402, False), (402, True), (402, True)]
+    assert rows() == kept
+
+
+def test_a_view_that_stores_no_body_runs_once(site):
+    policy = run_recipe("secrets.md", "class ApiKeyView").ApiKeyView.idempotency_policy
+    site.add(viewset(Handling(answers(headers={"Location": "/keys/7/"})), {}, idempotency_policy=policy))
+    assert site.send().status_code == 201
+    again = site.send()
+    assert (problem(again), again["Location"], rows()) == ("response-not-stored", "/keys/7/", 1)
+    assert IdempotencyKey.objects.get().response_body is None
+
+
+def test_a_body_is_stored_compressed(site):
+    site.add(viewset(Handling(answers()), {"body_codec": run_recipe("secrets.md", "COMPRESSED").COMPRESSED}))
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert gzip.decompress(IdempotencyKey.objects.get().response_body) == first.content
+
+
+def test_only_the_headers_that_are_named_are_stored(site):
+    policy = run_recipe("secrets.md", "replay_headers").POLICY
+    site.add(viewset(Handling(answers(headers={"ETag": '"1"', "X-Token": "a secret"})), {}, idempotency_policy=policy))
+    assert site.send()["X-Token"] == "a secret"
+    assert site.send()["ETag"] == '"1"'
+    assert "a secret" not in str(IdempotencyKey.objects.get().response_headers)

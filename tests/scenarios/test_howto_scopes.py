@@ -1,0 +1,163 @@
+"""The scopes of the guides, as they are printed there: a retry is the same caller, and nobody else is."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from django.contrib.auth.models import User
+from django.db.models.signals import pre_delete
+from django.http import HttpResponse
+from rest_framework.response import Response
+from rest_framework.viewsets import ViewSet
+
+from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
+from tests.support.recipes import run_recipe
+
+from .site import Handling, assert_replays, effect, problem, rows
+from .table import answers
+from .ways import viewset
+
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
+
+
+def create(self, request):
+    return Response({"transfer": str(effect().pk)}, status=201)
+
+
+def serve(site, cls, **members):
+    """Give a class of the guide a handler, and add it to the site."""
+    site.add(type(cls.__name__, (cls,), {"create": create, **members}).as_view({"post": "create"}))
+
+
+def authenticating(find):
+    """Return the members of a view whose callers ``find(request)`` returns, as a user and a credential."""
+    authentication = type("Authentication", (), {"authenticate": staticmethod(find)})
+    return {"authentication_classes": [authentication], "permission_classes": []}
+
+
+def assert_callers(site, first, same, *others):
+    """Send one key with each of these headers. Only ``same`` gets the response of ``first``."""
+    response = site.send(headers=first)
+    assert_replays(site.send(headers=same), response)
+    assert [site.send(headers=other).status_code for other in others] == [201] * len(others)
+    assert rows() == 1 + len(others)
+
+
+def test_the_subject_of_a_token_is_a_caller(site):
+    def find(request):
+        subject, _, issued_at = request.headers.get("Token", "").partition("@")
+        return (None, {"sub": subject, "iat": issued_at}) if subject else None
+
+    serve(site, run_recipe("scopes.md", "def by_client").ChargeViewSet, **authenticating(find))
+    assert_callers(site, {"Token": "shop@1"}, {"Token": "shop@2"}, {"Token": "bank@1"})
+    assert problem(site.send()) == "anonymous-scope"
+
+
+def test_each_api_key_of_a_user_is_a_caller(site, settings):
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "import by_credential").IDEMPOTENCY
+    partners = User.objects.create(username="partners")
+    site.add(viewset(Handling(answers()), {}, **authenticating(lambda request: (partners, request.headers["Token"]))))
+    assert_callers(site, {"Token": "sk_live"}, {"Token": "sk_live"}, {"Token": "sk_test"})
+    assert not IdempotencyKey.objects.filter(scope__contains="sk_").exists()
+
+
+@pytest.mark.parametrize("field", ["application_id", "client_id"], ids=["django-oauth-toolkit", "django-allauth"])
+def test_each_application_is_a_caller_for_each_of_its_users(site, settings, field):
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_application").IDEMPOTENCY
+    users = {name: User.objects.create(username=name) for name in ("ben", "eve")}
+
+    def find(request):
+        user, said = users.get(request.headers.get("User")), request.headers
+        token = {field: said.get("App"), "user_id": user and user.pk, "is_expired": lambda: "Expired" in said}
+        return user, SimpleNamespace(**token)
+
+    site.add(viewset(Handling(answers()), {}, **authenticating(find)))
+    ben = {"App": "1", "User": "ben"}
+    assert_callers(site, ben, ben, ben | {"App": "2"}, ben | {"User": "eve"}, {"App": "1"}, {"App": "2"})
+    for refused in (ben | {"Expired": "yes"}, {"User": "ben"}):
+        assert problem(site.send(headers=refused)) == "anonymous-scope"
+
+
+def test_a_user_is_another_caller_in_another_tenant(site, settings):
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_tenant_and_user").IDEMPOTENCY
+    protected = viewset(Handling(answers()), {}, permission_classes=[])
+
+    def in_tenant(request):
+        request.tenant = SimpleNamespace(pk=request.headers["Tenant"])
+        return protected(request)
+
+    site.add(in_tenant)
+    assert_callers(site, {"Tenant": "1"}, {"Tenant": "1"}, {"Tenant": "2"})
+    assert problem(site.send(user=None, headers={"Tenant": "1"})) == "anonymous-scope"
+
+
+def test_a_key_is_refused_at_the_host_of_another_tenant(site, settings):
+    settings.IDEMPOTENCY = run_recipe("scopes.md", '["Host"]').IDEMPOTENCY
+    settings.ALLOWED_HOSTS = [".example"]
+    site.add(viewset(Handling(answers()), {}))
+    assert_callers(site, {"Host": "acme.example"}, {"Host": "acme.example"})
+    assert problem(site.send(headers={"Host": "globex.example"})) == "key-reused"
+
+
+def test_a_retry_is_refused_after_its_user_has_changed_the_workspace(site, monkeypatch):
+    monkeypatch.setattr(User, "workspace_id", 1, raising=False)
+    serve(site, type("Things", (run_recipe("scopes.md", "class InWorkspace").InWorkspace, ViewSet), {}))
+    assert_callers(site, {}, {})
+    User.workspace_id = 2
+    assert problem(site.send()) == "key-reused"
+
+
+def test_colleagues_share_responses_and_users_without_a_company_do_not(site, monkeypatch):
+    companies = {"ann": 1, "ben": 1, "eve": 2}
+    monkeypatch.setattr(User, "company_id", property(lambda user: companies.get(user.username)), raising=False)
+    serve(site, run_recipe("scopes.md", "class InvoiceViewSet").InvoiceViewSet)
+    first = site.send(user="ann")
+    assert_replays(site.send(user="ben"), first)
+    assert [site.send(user=user).status_code for user in ("eve", "joe", "sue")] == [201] * 3
+    assert rows() == 4
+
+
+def test_each_visitor_who_has_seen_the_form_is_a_caller(site, templates):
+    templates["reservation.html"] = ""
+    guide = run_recipe("scopes.md", "def by_visitor")
+
+    @idempotent_view(endpoint="reserve", scope=guide.by_visitor)
+    def reserve(request):
+        return HttpResponse(str(effect().pk), status=201)
+
+    site.add(reserve)
+    site.add(guide.show_form, "form")
+    visitor = site.client(None)
+    assert problem(site.send(user=None)) == "anonymous-scope"
+    visitor.get("/form/")
+    first = site.send(user=None)
+    visitor.get("/form/")  # in another tab
+    assert_replays(site.send(user=None), first)
+    visitor.cookies.clear()
+    visitor.get("/form/")
+    assert (site.send(user=None).status_code, rows()) == (201, 2)
+
+
+def test_a_view_that_was_renamed_finds_the_records_of_its_former_name(site):
+    former = run_recipe("api-views.md", "class TransferView").ChargeViewSet
+    serve(site, former, __module__=former.__module__)
+    first = site.send()
+    site.urlpatterns.clear()
+    serve(site, run_recipe("scopes.md", "class PaymentViewSet").PaymentViewSet)
+    assert_replays(site.send(), first)
+
+
+def test_the_responses_of_a_user_are_deleted_with_them_and_no_others(site):
+    site.add(viewset(Handling(answers()), {}))
+    _, of_ben = site.send(user="ann"), site.send(user="ben")
+    ann = User.objects.get(username="ann").pk
+    receiver = run_recipe("support.md", "def forget_answers").forget_answers
+    try:
+        User.objects.filter(pk=ann).delete()
+    finally:
+        pre_delete.disconnect(receiver, User)
+    User.objects.create(pk=ann, username="eve")  # The session of the client has only the id.
+    assert problem(site.send(user="ann")) == "response-not-stored"
+    assert_replays(site.send(user="ben"), of_ben)
