@@ -19,7 +19,7 @@ from django.db.models import Model
 from django.utils.encoding import force_str
 from django.utils.module_loading import import_string
 
-__all__ = ["by_credential", "by_user"]
+__all__ = ["by_credential", "by_user", "name_user"]
 
 logger = logging.getLogger("django_idempotency")
 
@@ -53,12 +53,17 @@ def written_to(model: type[Model]) -> str | None:
 
 def by_user(request: Any) -> str | None:
     """Return the authenticated user, such as ``auth.user:5``, or None. The credential does not matter."""
-    user = getattr(request, "user", None)
+    name = name_user(getattr(request, "user", None))
+    return None if name is None or _is_guest(request) else name
+
+
+def name_user(user: Any) -> str | None:
+    """Return a user as scopes name them, such as ``auth.user:5``, or None if the user has no permanent id."""
     pk = _read_id(user, "pk")
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
     is_nobody = str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk)
-    if not getattr(user, "is_authenticated", False) or is_nobody or _is_guest(request):
+    if not getattr(user, "is_authenticated", False) or is_nobody:
         return None
     if not isinstance(user, Model):
         cls = user.__class__  # not type(): request.user is a lazy object

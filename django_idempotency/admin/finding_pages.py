@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from types import SimpleNamespace
 from typing import Any
 
 from django.contrib.auth import get_permission_codename, get_user_model
@@ -22,7 +21,7 @@ from ..core.scope import endpoint_name, escape_principal
 from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
-from ..scopes import by_user
+from ..scopes import name_user
 from ..storage.transactions import time_limit
 from .base import KeyPages, databases_of, is_unreadable, require_checked
 
@@ -130,7 +129,7 @@ def _find_users(customer: str) -> Iterator[str]:
         number = customer.removeprefix(f"{model._meta.verbose_name} ")
         query |= Q(pk=model._meta.pk.to_python(number))
     users = model._default_manager.filter(query)[:_MOST_USERS]
-    yield from filter(None, (by_user(SimpleNamespace(user=user)) for user in users))
+    yield from filter(None, map(name_user, users))
 
 
 def _known_endpoints() -> set[str]:

@@ -70,7 +70,7 @@ def test_each_application_is_a_caller_for_each_of_its_users(site, settings, fiel
 
     def find(request):
         user, said = users.get(request.headers.get("User")), request.headers
-        token = {field: said.get("App"), "user_id": user and user.pk, "is_expired": lambda: "Expired" in said}
+        token = {field: said.get("App"), "user": user, "is_expired": lambda: "Expired" in said}
         return user, SimpleNamespace(**token)
 
     site.add(viewset(Handling(answers()), {}, **authenticating(find)))
@@ -149,7 +149,9 @@ def test_a_view_that_was_renamed_finds_the_records_of_its_former_name(site):
     assert_replays(site.send(), first)
 
 
-def test_the_responses_of_a_user_are_deleted_with_them_and_no_others(site):
+def test_the_responses_of_a_user_are_deleted_with_them_and_no_others(site, monkeypatch):
+    # A scope keeps the capitals in the label of an app, such as that of "Accounts.User".
+    monkeypatch.setattr(type(User._meta), "label_lower", property(lambda meta: f"Accounts.{meta.model_name}"))
     site.add(viewset(Handling(answers()), {}))
     _, of_ben = site.send(user="ann"), site.send(user="ben")
     ann = User.objects.get(username="ann").pk
