@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 from django.core import mail
 from django.db.models import F
@@ -18,10 +18,12 @@ from rest_framework.test import APIClient
 
 from .. import failpoints
 from ..conf import current
+from ..core.contexts import contextmanager
 from ..core.policy import UNSAFE_METHODS
 from ..core.states import State
 from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
+from ..signals import counted
 from .sending import Request, client_of, encode, make_stranger, send_in_threads, send_in_workers, why_one_connection
 
 
@@ -171,12 +173,18 @@ class _Trial:
 
     def _try_other_caller(self, request: Request, user: Any) -> None:
         __tracebackhide__ = True
-        response = request.send(client_of(user))
+        with _collect_lookups() as looked_up:
+            response = request.send(client_of(user))
         self._note("the same request from another caller", [response])
         if REPLAYED in response:
             self._fail(
                 "Another caller got the response of the first one.",
                 "The scope in the policy must be different for each caller.",
+            )
+        if not looked_up:
+            self.report.not_tried.append(
+                f"another caller with the same key, because ours got {response.status_code} before it was looked up: "
+                "pass other_user or other_headers of somebody who may use the endpoint"
             )
 
     def _send(self) -> Any:
@@ -283,6 +291,22 @@ _BEFORE_COMMIT = (
 )
 """The failpoints after which a retry can always go on. Before the response to a call, it may have to wait for a
 sweeper."""
+
+
+@contextmanager
+def _collect_lookups() -> Iterator[list[UUID]]:
+    """Yield a list that gets the id of each record that is looked up in this block."""
+    looked_up: list[UUID] = []
+
+    def note(record_id: UUID | None, **_: Any) -> None:
+        if record_id is not None:
+            looked_up.append(record_id)
+
+    counted.connect(note)
+    try:
+        yield looked_up
+    finally:
+        counted.disconnect(note)
 
 
 def _let_leases_expire() -> None:

@@ -7,6 +7,7 @@ from threading import Thread
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib.auth.decorators import user_passes_test
 from django.contrib.auth.models import User
 from django.core import mail
 from django.db import IntegrityError, connection, connections, transaction
@@ -166,6 +167,13 @@ def test_a_swallowed_error_of_the_database(fault_of):
 def test_a_policy_that_does_not_compare_what_matters(fault_of):
     view = idempotent_view(fingerprint=FingerprintRules(exclude=["amount"]))(pay)
     assert "not refused with 422" in fault_of(view, other_data={"amount": 1})
+
+
+def test_another_caller_who_is_not_let_in_proves_nothing(check, account):
+    view = user_passes_test(lambda user: user.is_staff)(idempotent_view(endpoint="pay")(pay))
+    ann, ben = (User.objects.create(username=name, is_staff=True) for name in ("ann", "ben"))
+    assert any("got 302 before it was looked up" in each for each in check(view, user=ann).not_tried)
+    assert not any("caller" in each for each in check(view, user=ann, other_user=ben).not_tried)
 
 
 def test_callers_who_differ_by_a_header_and_share_a_scope(fault_of, check):
