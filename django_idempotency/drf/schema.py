@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
@@ -57,6 +58,17 @@ def _extend_handlers(cls: Any) -> None:
             bases = (of_view,) if issubclass(of_view, described) else (described, of_view)
             handler = isolate_view_method(cls, name)  # type: ignore[no-untyped-call]
             handler.kwargs["schema"] = type(described.__name__, bases, {})
+    # A subclass that was routed earlier inherits the handlers that have changed now.
+    for subclass in _find_routed_subclasses(cls):
+        _extend_handlers(subclass)
+
+
+def _find_routed_subclasses(cls: Any) -> Iterator[Any]:
+    for subclass in cls.__subclasses__():
+        if isinstance(vars(subclass).get("schema"), _ContractSchema):
+            yield subclass
+        else:
+            yield from _find_routed_subclasses(subclass)
 
 
 class _ContractSchema(_Base):

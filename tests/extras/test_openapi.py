@@ -74,6 +74,13 @@ def subclass_of_a_routed_view():
     return subclass
 
 
+def subclass_that_is_routed_first():
+    base = described(view(post=described(handle())))
+    routed = type("PartnerOrders", (base,), {"schema": ProjectSchema()}).as_view()
+    base.as_view()
+    return routed
+
+
 PROTECTED = {
     "as it is": lambda: view().as_view(),
     "with a schema class of its own": lambda: view(schema=ProjectSchema()).as_view(),
@@ -86,6 +93,7 @@ PROTECTED = {
     "described as a class": lambda: described(view()).as_view(),
     "described as a class, and its handler too": lambda: described(view(post=described(handle()))).as_view(),
     "described after its base class": lambda: subclass_of_a_routed_view().as_view(),
+    "with a schema class of its own, and routed before its base class": subclass_that_is_routed_first,
     "of a viewset": lambda: view(IdempotencyMixin, ViewSet, create=handle("create"), list=handle("list")).as_view(
         {"post": "create", "get": "list"}
     ),
