@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from asyncio import CancelledError
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from types import MappingProxyType
 from typing import Any
@@ -13,6 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..core.contexts import contextmanager
 from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..signals import report
 from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
@@ -126,7 +127,8 @@ class RequestTransactions:
         """Roll back what is left to Django, on all databases or on these."""
         for alias in aliases or self._atomic_requests:
             if self.are_left(connections[alias]):
-                connections[alias].atomic_blocks[-1].__exit__(_RolledBack, _RolledBack(), None)
+                with _logging_failed_rollback():
+                    connections[alias].atomic_blocks[-1].__exit__(_RolledBack, _RolledBack(), None)
 
     def give_back(self) -> None:
         """Open the blocks of Django again that have ended, because Django will end them."""
@@ -206,11 +208,8 @@ class RequestTransactions:
                 isolate_hooks(block.connection)
 
     def roll_back(self) -> None:
-        try:
+        with _logging_failed_rollback():
             self.end(_RolledBack())
-        except DatabaseFailure:
-            # The connection is broken, so the database rolls back by itself.
-            logger.exception("A transaction could not be rolled back. The database does so when its session ends.")
 
     def roll_back_to_go_on(self) -> None:
         """Roll back before the handler, which needs what the project has set in its connections, such as the tenant.
@@ -334,6 +333,14 @@ def _find_obstacle(connection: BaseDatabaseWrapper) -> ImproperlyConfigured | No
 
 class _RolledBack(Exception):
     pass
+
+
+@contextmanager
+def _logging_failed_rollback() -> Iterator[None]:
+    try:
+        yield
+    except DatabaseFailure:
+        logger.exception("A transaction could not be rolled back. The database does so when its session ends.")
 
 
 # --- hooks of on_commit ---

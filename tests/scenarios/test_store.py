@@ -127,6 +127,17 @@ class TestOutOfReach:
             assert (response.status_code, SESSION_KEY in response.wsgi_request.session) == (503, True)
 
     @postgres_only
+    def test_the_transaction_of_atomic_requests_cannot_be_rolled_back(self, site, monkeypatch, in_atomic_requests):
+        def go_down(view, request):
+            patched.setitem(connection.settings_dict, "PORT", "1")
+            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+        in_atomic_requests()
+        site.add(viewset(Handling(answers()), {}, check_throttles=go_down))
+        with monkeypatch.context() as patched:
+            assert_unavailable(site.send())
+
+    @postgres_only
     def test_while_the_user_of_a_session_is_compared_in_a_scope_of_the_project(self, site):
         site.add(idempotent_view(endpoint="pay", scope=lambda request: "partner")(lambda request: HttpResponse()))
         site.client("ann")
