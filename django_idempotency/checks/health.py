@@ -50,7 +50,7 @@ HEALTH = {
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
 
-_ERRORS_OF_CHECK = frozenset({"W037", "W050", "W051", "W052", "W053", "W054"})
+_ERRORS_OF_CHECK = frozenset({"W031", "W037", "W050", "W051", "W052", "W053", "W054"})
 
 # Fifteen sweeps of the schedule that this package proposes. No restart of a service or of cron takes that long.
 _NO_SWEEP = timedelta(minutes=15)

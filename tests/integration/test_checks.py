@@ -1284,9 +1284,12 @@ class TestDatabases:
         assert ids(messages) == {"E030"}
         assert "hush" not in text(messages)
 
-    def test_migrations_that_have_not_run_are_no_error_since_migrate_runs_the_checks(self, db):
+    def test_migrations_that_have_not_run_fail_the_command_check_and_stop_no_other(self, db, monkeypatch):
         MigrationRecorder(connection).migration_qs.filter(app="django_idempotency").delete()
-        assert ids(of_database()) == {"W031"}
+        for command, is_error in (("check", True), ("test", False)):
+            monkeypatch.setattr("sys.argv", ["manage.py", command])
+            (message,) = of_database()
+            assert (message.id, message.is_serious()) == ("django_idempotency.W031", is_error)
 
     @each(
         ("broken", "lacking"),
