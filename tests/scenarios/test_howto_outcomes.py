@@ -6,6 +6,7 @@ import gzip
 from types import SimpleNamespace
 
 import pytest
+from django.db import DatabaseError, connection, transaction
 from rest_framework.exceptions import APIException
 from rest_framework.viewsets import ViewSet
 
@@ -77,3 +78,21 @@ def test_only_the_headers_that_are_named_are_stored(site):
     assert site.send()["X-Token"] == "a secret"
     assert site.send()["ETag"] == '"1"'
     assert "a secret" not in str(IdempotencyKey.objects.get().response_headers)
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="its triggers always report a violated constraint")
+@pytest.mark.parametrize("as_constraint", [False, True])
+def test_a_refusal_by_a_trigger_is_recorded_only_if_it_reports_a_violated_constraint(site, as_constraint):
+    refusals = {
+        "postgresql": ("DO $$BEGIN RAISE 'no funds'; END$$", "DO $$BEGIN RAISE check_violation; END$$"),
+        "mysql": ("SIGNAL SQLSTATE '45000'", "SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 4025"),
+    }
+
+    def decline(call):
+        with pytest.raises(DatabaseError), transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute(refusals[connection.vendor][as_constraint])
+        return answers(402)(call)
+
+    site.add(viewset(Handling(decline), {}))
+    assert send_three_times(site) == [(402, False), (402, as_constraint), (402, as_constraint)]
+    assert rows() == as_constraint
