@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from copy import copy
+from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
 
-from rest_framework.settings import api_settings
+from rest_framework.schemas.inspectors import ViewInspector
 
 from ..core.policy import ResolvedPolicy
 from ..http.openapi import PROBLEM, add_contract
@@ -21,62 +21,42 @@ else:
 
 
 def show_contract(cls: type[APIView]) -> None:
-    """Extend the schema class of a view class.
+    """Let each instance of a view class have a schema that shows the contract."""
+    declared = getattr_static(cls, "schema")
+    if isinstance(declared, ViewInspector) and _is_of_spectacular(cls.schema):
+        cls.schema = _SchemaDescriptor(declared)  # type: ignore[assignment]
 
-    It is done in the class, because ``@extend_schema`` and extensions of the project replace what is set elsewhere.
+
+def _is_of_spectacular(schema: object) -> bool:
+    module = sys.modules.get("drf_spectacular.openapi")
+    return module is not None and isinstance(schema, module.AutoSchema)
+
+
+class _SchemaDescriptor:
+    """Adds the contract to whatever schema an instance of the view has, such as the one of its handler.
+
+    The class of the view keeps the schema of the project. drf-spectacular derives the schema classes of handlers and
+    subclasses from that one, and fails if it meets a class of ours twice.
     """
-    own = type(cls.schema)  # reading it imports the class that DEFAULT_SCHEMA_CLASS names
-    if "drf_spectacular.openapi" not in sys.modules:
-        return
-    from drf_spectacular.openapi import AutoSchema
 
-    if not issubclass(own, AutoSchema):
-        return
-    if not issubclass(own, _ContractSchema):
-        schema: Any = copy(cls.schema)  # with what the project has passed to it
-        schema.__class__ = type(own.__name__, (_ContractSchema, own), {})
-        cls.schema = schema
-    _extend_handlers(cls)
+    def __init__(self, declared: Any) -> None:
+        self._declared = declared
 
+    def __get__(self, view: Any, owner: Any) -> Any:
+        schema = self._declared.__get__(view, owner)
+        if view is None or not _is_of_spectacular(schema):
+            return schema
+        extended = copy(schema)  # It keeps what the project has passed to it.
+        extended.__class__ = type(schema.__class__.__name__, (_ContractSchema, schema.__class__), {})
+        extended.view = view
+        return extended
 
-def _extend_handlers(cls: Any) -> None:
-    """Let the schema classes of handlers inherit from that of the view, if they have a base in common with it.
-
-    Otherwise, drf-spectacular would join them, and name that base twice.
-    """
-    from drf_spectacular.drainage import get_view_method_names, isolate_view_method
-    from drf_spectacular.plumbing import get_class
-
-    of_view = type(cls.schema)
-    own_bases = {*of_view.__mro__} - {*api_settings.DEFAULT_SCHEMA_CLASS.__mro__}
-    if all(issubclass(each, _ContractSchema) for each in own_bases):
-        return  # The project has none. The next line would evaluate each classproperty of the view.
-    for name in get_view_method_names(cls):
-        # @extend_schema leaves a class there, and @action(schema=...) an instance.
-        described = get_class(getattr(getattr(cls, name), "kwargs", {}).get("schema"))
-        if own_bases.intersection(described.__mro__) and not issubclass(described, of_view):
-            bases = (of_view,) if issubclass(of_view, described) else (described, of_view)
-            handler = isolate_view_method(cls, name)  # type: ignore[no-untyped-call]
-            handler.kwargs["schema"] = type(described.__name__, bases, {})
-    # A subclass that was routed earlier inherits the handlers that have changed now.
-    for subclass in _find_routed_subclasses(cls):
-        _extend_handlers(subclass)
-
-
-def _find_routed_subclasses(cls: Any) -> Iterator[Any]:
-    for subclass in cls.__subclasses__():
-        if isinstance(vars(subclass).get("schema"), _ContractSchema):
-            yield subclass
-        else:
-            yield from _find_routed_subclasses(subclass)
+    def __set__(self, view: Any, schema: Any) -> None:
+        self._declared.__set__(view, schema)
 
 
 class _ContractSchema(_Base):
     """Goes in front of the schema class of a protected view."""
-
-    def __get__(self, view: Any, owner: Any) -> Any:
-        # A schema remembers its view, so threads cannot share one. The default of the REST framework is new each time.
-        return super(_ContractSchema, self if view is None else copy(self)).__get__(view, owner)
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)

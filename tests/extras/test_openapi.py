@@ -85,6 +85,7 @@ PROTECTED = {
     "as it is": lambda: view().as_view(),
     "with a schema class of its own": lambda: view(schema=ProjectSchema()).as_view(),
     "with one that takes an argument": lambda: view(schema=TaggedSchema("ours")).as_view(),
+    "with one that as_view() gets": lambda: view().as_view(schema=ProjectSchema()),
     "with one in a base class": lambda: view(IdempotencyMixin, view(APIView, schema=ProjectSchema())).as_view(),
     "described": lambda: view(post=described(handle())).as_view(),
     "described with a schema class of its own": lambda: view(
@@ -290,6 +291,14 @@ def test_the_schema_of_ninja():
     assert set(responses[400]["content"]) == {"application/json", "application/problem+json"}
     assert responses[400]["description"] == "No"
     assert [status for status in responses if "Idempotent-Replayed" in responses[status].get("headers", {})] == [201]
+
+
+@pytest.mark.usefixtures("generate")
+def test_describing_a_view_does_not_change_which_handler_runs():
+    base = described(view(APIView, post=described(handle())))
+    orders, limited = type("Orders", (IdempotencyMixin, base), {}), type("Limited", (base,), {"post": handle()})
+    orders.as_view()
+    assert type("TrialOrders", (orders, limited), {}).post is limited.post
 
 
 def test_two_views_do_not_share_a_schema():
