@@ -53,8 +53,8 @@ def written_to(model: type[Model]) -> str | None:
 
 def by_user(request: Any) -> str | None:
     """Return the authenticated user, such as ``auth.user:5``, or None. The credential does not matter."""
-    name = name_user(getattr(request, "user", None))
-    return None if name is None or _is_guest(request) else name
+    user = getattr(request, "user", None)
+    return name_user(user) if getattr(user, "is_authenticated", False) and not _is_guest(request) else None
 
 
 def name_user(user: Any) -> str | None:
@@ -62,8 +62,7 @@ def name_user(user: Any) -> str | None:
     pk = _read_id(user, "pk")
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
-    is_nobody = str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk)
-    if not getattr(user, "is_authenticated", False) or is_nobody:
+    if str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk):
         return None
     if not isinstance(user, Model):
         cls = user.__class__  # not type(): request.user is a lazy object

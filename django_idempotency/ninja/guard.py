@@ -28,7 +28,7 @@ from ..http.asynchronous import needs_thread, to_async, to_sync
 from ..http.exchange import Exchange, KeySource
 from ..http.problems import problem_response
 from ..http.requests import has_key, read_content
-from ..scopes import GENERIC, by_credential, by_user, name_user
+from ..scopes import GENERIC, by_credential, by_user
 from ..storage.errors import is_out_of_reach
 
 _IN_FORCE = "_idempotency_in_force"
@@ -196,4 +196,4 @@ class _OperationSource(KeySource):
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""
         auth = getattr(self.request, "auth", None)
-        return by_user(self.request) if auth is None or auth is True else name_user(auth)
+        return by_user(self.request if auth is None or auth is True else SimpleNamespace(user=auth, auth=auth))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from django.contrib.auth.models import User
@@ -157,7 +158,8 @@ def test_the_responses_of_a_user_are_deleted_with_them_and_no_others(site, monke
     ann = User.objects.get(username="ann").pk
     receiver = run_recipe("support.md", "def forget_answers").forget_answers
     try:
-        User.objects.filter(pk=ann).delete()
+        with patch.object(User, "is_authenticated", False):  # as some models say of a user who was deactivated
+            User.objects.filter(pk=ann).delete()
     finally:
         pre_delete.disconnect(receiver, User)
     User.objects.create(pk=ann, username="eve")  # The session of the client has only the id.
