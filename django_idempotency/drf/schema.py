@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from copy import copy
+from dataclasses import dataclass
 from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
 
@@ -22,9 +23,8 @@ else:
 
 def show_contract(cls: type[APIView]) -> None:
     """Let each instance of a view class have a schema that shows the contract."""
-    declared = getattr_static(cls, "schema")
-    if isinstance(declared, ViewInspector) and _is_of_spectacular(cls.schema):
-        cls.schema = _SchemaDescriptor(declared)  # type: ignore[assignment]
+    if isinstance(getattr_static(cls, "schema"), ViewInspector) and _is_of_spectacular(cls.schema):
+        cls.schema = _SchemaDescriptor(vars(cls).get("schema"))  # type: ignore[assignment]
 
 
 def _is_of_spectacular(schema: object) -> bool:
@@ -32,6 +32,7 @@ def _is_of_spectacular(schema: object) -> bool:
     return module is not None and isinstance(schema, module.AutoSchema)
 
 
+@dataclass(frozen=True)
 class _SchemaDescriptor:
     """Adds the contract to whatever schema an instance of the view has, such as the one of its handler.
 
@@ -39,20 +40,34 @@ class _SchemaDescriptor:
     subclasses from that one, and fails if it meets a class of ours twice.
     """
 
-    def __init__(self, declared: Any) -> None:
-        self._declared = declared
+    replaced: ViewInspector | None
+    """The schema that the class has declared, or None if it inherits one."""
 
-    def __get__(self, view: Any, owner: Any) -> Any:
-        schema = self._declared.__get__(view, owner)
-        if view is None or not _is_of_spectacular(schema):
+    def __get__(self, view: Any, owner: type) -> Any:
+        declared = _find_declared(owner)
+        schema = declared.__get__(view, owner) if isinstance(declared, ViewInspector) else declared
+        if view is None or not _is_of_spectacular(schema) or isinstance(schema, _ContractSchema):
             return schema
-        extended = copy(schema)  # It keeps what the project has passed to it.
-        extended.__class__ = type(schema.__class__.__name__, (_ContractSchema, schema.__class__), {})
-        extended.view = view
-        return extended
+        if "schema" not in vars(view):  # A schema remembers what it describes, so each view keeps one of its own.
+            extended = vars(view)["schema"] = copy(schema)
+            extended.__class__ = type(schema.__class__.__name__, (_ContractSchema, schema.__class__), {})
+            extended.view = view
+        return vars(view)["schema"]
 
     def __set__(self, view: Any, schema: Any) -> None:
-        self._declared.__set__(view, schema)
+        vars(view).pop("schema", None)
+        if isinstance(declared := _find_declared(type(view)), ViewInspector):
+            declared.__set__(view, schema)
+
+
+def _find_declared(cls: type) -> Any:
+    """Return the schema that a class would have without this package. Any of its bases may hide the view by None."""
+    for schema in (vars(base)["schema"] for base in cls.__mro__ if "schema" in vars(base)):
+        if not isinstance(schema, _SchemaDescriptor):
+            return schema
+        if schema.replaced is not None:
+            return schema.replaced
+    return None
 
 
 class _ContractSchema(_Base):

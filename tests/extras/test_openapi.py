@@ -301,6 +301,14 @@ def test_describing_a_view_does_not_change_which_handler_runs():
     assert type("TrialOrders", (orders, limited), {}).post is limited.post
 
 
+@pytest.mark.usefixtures("generate")
+def test_a_later_base_class_can_hide_a_subclass_of_a_routed_view():
+    orders = view()
+    internal = type("InternalOrders", (orders, view(APIView, schema=None)), {})
+    patterns = [path("orders/", orders.as_view()), path("internal/", internal.as_view())]
+    assert [*SchemaGenerator(patterns=patterns).get_schema(public=True)["paths"]] == ["/orders/"]
+
+
 def test_two_views_do_not_share_a_schema():
     """Two threads may describe the API at the same time."""
 
@@ -312,3 +320,4 @@ def test_two_views_do_not_share_a_schema():
     views = [Pay(), Pay()]
     schemas = [each.schema for each in views]
     assert [each.view for each in schemas] == views
+    assert [each.schema for each in views] == schemas, "a view may ask its schema which method it describes"
