@@ -42,6 +42,7 @@ class IdempotencyMixin(_Base):
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
         _validate_order(cls)
+        _validate_nothing_hidden(cls)
         if not isinstance(cls.idempotency_policy, IdempotencyPolicy | None):
             raise TypeError(f"{cls.__qualname__}.idempotency_policy must be an IdempotencyPolicy or None.")
         _validate_marks(cls)
@@ -176,6 +177,17 @@ def _validate_order(cls: type) -> None:
         raise TypeError(
             f"{cls.__qualname__} is not a REST framework view: use idempotent_view from django_idempotency.http."
         )
+
+
+def _validate_nothing_hidden(cls: type) -> None:
+    """:raises TypeError: a base class has a policy or a hook, and the default of the mixin comes before it."""
+    hooks = [name for name in vars(IdempotencyMixin) if "idempoten" in name and not overrides(cls, name)]
+    for base in cls.__mro__[cls.__mro__.index(IdempotencyMixin) + 1 :]:
+        if hidden := [name for name in hooks if name in vars(base)]:
+            raise TypeError(
+                f"{cls.__qualname__}: IdempotencyMixin comes before {base.__qualname__}, and hides its {hidden[0]}. "
+                f"Let {base.__qualname__} inherit from the mixin instead."
+            )
 
 
 def _validate_marks(cls: type) -> None:

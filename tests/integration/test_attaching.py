@@ -13,8 +13,10 @@ from rest_framework.decorators import api_view
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
+from django_idempotency import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view, validation
+from tests.support.tables import each
 
 
 def bare(view):
@@ -115,3 +117,11 @@ def test_a_mark_above_api_view_stays():
     view = api_view(["POST"])(lambda request: Response())
     vars(view).update(login_required=True, csrf_exempt=False)
     assert {"login_required": True, "csrf_exempt": False}.items() <= vars(idempotent(view)).items()
+
+
+@each("hidden", [{"idempotency_policy": IdempotencyPolicy(required=False)}, {"get_idempotency_scope": lambda *_: "a"}])
+def test_the_mixin_does_not_hide_what_a_later_base_class_says_about_keys(hidden):
+    base = type("AccountView", (APIView,), hidden)
+    with pytest.raises(TypeError, match=f"hides its {next(iter(hidden))}. Let AccountView inherit"):
+        type("Pay", (IdempotencyMixin, base), {})
+    assert type("Pay", (IdempotencyMixin, base), hidden).as_view(), "the view says it again"
