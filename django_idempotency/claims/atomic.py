@@ -53,9 +53,11 @@ class _Trouble:
     def and_on(self, connection: BaseDatabaseWrapper) -> _Trouble:
         # Django notes such errors, to find out later whether the connection still works.
         errors = connection.errors_occurred
+        # It does not see those of psycopg's copy(). Only other databases take a round trip to ask about the session.
+        may_ask = errors or connection.vendor == "postgresql"
         return _Trouble(
             self.errors or errors,
-            self.lost_session or (errors and has_lost_session(connection)),
+            self.lost_session or (may_ask and has_lost_session(connection)),
             self.closed_connection or connection.closed_in_transaction,
         )
 
@@ -151,7 +153,8 @@ class TransactionalClaim(Claim):
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
-        if not isinstance(error, DatabaseFailure):
+        driver = self.block.connection.Database  # type: ignore[attr-defined]
+        if not isinstance(error, (DatabaseFailure, driver.Error)):
             return
         if self._trouble.closed_connection:
             logger.error(
@@ -161,6 +164,7 @@ class TransactionalClaim(Claim):
             )
         else:
             self.refuse_if_transient(error)
+            self._require_session()  # The view may have caught the first error, and failed at its next query.
 
     def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:
         """Release the key after an error that a stream or a codec of the project may have raised."""

@@ -195,7 +195,7 @@ class Claim:
         with self._ending():
             self._abandon(error)
 
-    def refuse_if_transient(self, error: DatabaseFailure) -> None:
+    def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
         if why := transient_cause(error):
             # The traceback shows which statement it was. It may run into its time limit in each retry.

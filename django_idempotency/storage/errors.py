@@ -39,7 +39,7 @@ def sqlstate(error: BaseException) -> str | None:
     if isinstance(number, int):
         # The driver has 0 for a closed connection, and from 2000 to 2999 for one that has failed.
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
-    return getattr(cause, "sqlstate", None)
+    return getattr(cause or error, "sqlstate", None)  # Django does not wrap the errors of psycopg's copy().
 
 
 JUST_MOVING = "40001"

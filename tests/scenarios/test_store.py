@@ -326,6 +326,17 @@ class TestGoneMeanwhile:
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
+    @pytest.mark.parametrize("ending", ["pg_terminate_backend", "pg_cancel_backend"])
+    def test_copy_fails_with_an_error_that_django_does_not_wrap(self, site, ending):
+        def handle(call):
+            query = f"SELECT {ending}(pg_backend_pid()), pg_sleep(5)"
+            with connection.cursor() as cursor, cursor.copy(f"COPY ({query}) TO STDOUT") as rows_of_query:
+                list(rows_of_query)
+
+        site.add(viewset(Handling(handle, answers()), {}))
+        assert problem(site.send()) == "transaction-conflict"
+        assert site.send().status_code == 201
+
     def test_the_session_ends_and_the_handler_does_not_notice(self, site, mode):
         def handle(call):
             row = effect()
@@ -491,3 +502,15 @@ def test_a_session_that_ends_right_after_a_rollback_breaks_no_later_request(site
         site.send(user=None)
     close_old_connections()  # as a server does after each request
     assert (site.send(user=None).status_code, rows()) == (201, 1)
+
+
+@pytest.mark.mariadb
+def test_the_session_ends_in_a_block_whose_error_the_handler_catches_and_it_goes_on(site, mode):
+    def handle(call):
+        with pytest.raises(OperationalError), transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("KILL CONNECTION_ID()")
+        effect()
+
+    site.add(viewset(Handling(handle, answers()), {"mode": mode}))
+    assert problem(site.send()) == "transaction-conflict"
+    assert site.send().status_code == 201
