@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 from uuid import UUID
 
-from django.core.checks import CheckMessage, Error
+from django.core.checks import CheckMessage, Error, Warning as CheckWarning
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Max, Min
@@ -50,7 +50,8 @@ HEALTH = {
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
 
-_ERRORS_OF_CHECK = frozenset({"W031", "W037", "W050", "W051", "W052", "W053", "W054"})
+_NO_REASON_TO_STOP_MIGRATE = frozenset({"E030", "E033"})
+"""A table that is locked, and a server that is read-only. If there is anything to apply, ``migrate`` notices them."""
 
 # Fifteen sweeps of the schedule that this package proposes. No restart of a service or of cron takes that long.
 _NO_SWEEP = timedelta(minutes=15)
@@ -80,12 +81,15 @@ def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
 
 
 def weighed(message: CheckMessage) -> CheckMessage:
-    """Turn a warning about the store's health into an error for ``manage.py check``, whose exit status reports it then.
+    """Give a message about the store's health the level that fits the command, which stops at an error.
 
-    For all other commands it stays a warning: an error would stop the very deployment that brings the sweeper.
+    Only ``check --deploy`` stops at each of them. Containers run ``check --database`` and ``migrate`` when they start,
+    and must start even if a key needs review, or the server is a standby.
     """
-    if sys.argv[1:2] == ["check"] and short_id(message) in _ERRORS_OF_CHECK:
+    if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
+    if sys.argv[1:2] == ["migrate"] and short_id(message) in _NO_REASON_TO_STOP_MIGRATE:
+        return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     return message
 
 

@@ -1284,12 +1284,12 @@ class TestDatabases:
         assert ids(messages) == {"E030"}
         assert "hush" not in text(messages)
 
-    def test_migrations_that_have_not_run_fail_the_command_check_and_stop_no_other(self, db, monkeypatch):
+    def test_migrations_that_have_not_run_are_an_error_only_for_the_check_of_a_deployment(self, db, monkeypatch):
         MigrationRecorder(connection).migration_qs.filter(app="django_idempotency").delete()
-        for command, is_error in (("check", True), ("test", False)):
-            monkeypatch.setattr("sys.argv", ["manage.py", command])
-            (message,) = of_database()
-            assert (message.id, message.is_serious()) == ("django_idempotency.W031", is_error)
+        monkeypatch.setattr("sys.argv", ["manage.py", "check"])
+        assert ids(of_database()) == {"W031"}
+        monkeypatch.setattr("sys.argv", ["manage.py", "check", "--deploy"])
+        assert [message.is_serious() for message in of_database()] == [True]
 
     @each(
         ("broken", "lacking"),

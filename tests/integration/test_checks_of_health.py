@@ -438,7 +438,8 @@ def run(*arguments):
 
 def test_processes_say_by_their_exit_status_how_the_store_stands(committed):
     """And know of each other through the table: one counts its sweep as it ends, another one reads that."""
-    checked = run("check", "--database", "default")
+    assert run("check", "--database", "default").returncode == 0, "the container of a sweeper may wait for that"
+    checked = run("check", "--deploy", "--database", "default")
     assert (checked.returncode, "django_idempotency.W050" in checked.stderr) == (1, True), checked.stderr
     assert run("migrate", "--database", "default", "--verbosity", "0").returncode == 0, "that must not be stopped"
     assert run("idempotency", "sweep").returncode == 0

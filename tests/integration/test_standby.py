@@ -70,6 +70,7 @@ def test_it_is_told_from_its_primary_and_what_would_write_there_says_so(primary,
     assert manage(primary, "check", "--database", "default").returncode == 0
     checked = manage(standby, "check", "--database", "default")
     assert (checked.returncode, "django_idempotency.E033" in checked.stderr) == (1, True), checked.stderr
+    assert manage(standby, "migrate").returncode == 0, "a container that serves reads may run it at each start"
     status = manage(standby, "idempotency", "status")
     assert (status.returncode, "E033" in status.stdout) == (3, True), status
     refused = manage(standby, "idempotency", "sweep")
