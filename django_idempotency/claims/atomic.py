@@ -10,7 +10,7 @@ import logging
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -53,11 +53,9 @@ class _Trouble:
     def and_on(self, connection: BaseDatabaseWrapper) -> _Trouble:
         # Django notes such errors, to find out later whether the connection still works.
         errors = connection.errors_occurred
-        # It does not see those of psycopg's copy(). Only other databases take a round trip to ask about the session.
-        may_ask = errors or connection.vendor == "postgresql"
         return _Trouble(
             self.errors or errors,
-            self.lost_session or (may_ask and has_lost_session(connection)),
+            self.lost_session or (errors and has_lost_session(connection)),
             self.closed_connection or connection.closed_in_transaction,
         )
 
@@ -147,14 +145,17 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
         """
         hit_failpoint("before_release")
+        connection: Any = connections[self.store.alias]
+        is_of_driver = isinstance(error, connection.Database.Error)
+        if is_of_driver:  # Django neither wraps nor notes the errors of psycopg's copy().
+            connection.errors_occurred = True
         if error is not None:
             self._notice_trouble()
         if self.release():
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
-        driver = self.block.connection.Database  # type: ignore[attr-defined]
-        if not isinstance(error, (DatabaseFailure, driver.Error)):
+        if error is None or not (is_of_driver or isinstance(error, DatabaseFailure)):
             return
         if self._trouble.closed_connection:
             logger.error(

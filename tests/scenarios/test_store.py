@@ -327,13 +327,14 @@ class TestGoneMeanwhile:
         assert site.send().status_code == 201
 
     @pytest.mark.parametrize("ending", ["pg_terminate_backend", "pg_cancel_backend"])
-    def test_copy_fails_with_an_error_that_django_does_not_wrap(self, site, ending):
+    @every_framework
+    def test_copy_fails_with_an_error_that_django_does_not_wrap(self, site, way, ending):
         def handle(call):
             query = f"SELECT {ending}(pg_backend_pid()), pg_sleep(5)"
             with connection.cursor() as cursor, cursor.copy(f"COPY ({query}) TO STDOUT") as rows_of_query:
                 list(rows_of_query)
 
-        site.add(viewset(Handling(handle, answers()), {}))
+        site.add(way(Handling(handle, answers()), {}))
         assert problem(site.send()) == "transaction-conflict"
         assert site.send().status_code == 201
 
