@@ -45,10 +45,12 @@ class IdempotentModelAdmin(_ModelAdmin):
     change other terms, such as the database of the keys.
     """
 
-    idempotency_policy = IdempotencyPolicy()
+    idempotency_policy: IdempotencyPolicy
 
     def __init__(self, model: Any, admin_site: admin.AdminSite) -> None:
         super().__init__(model, admin_site)
+        if not hasattr(self, "idempotency_policy"):  # A default in the class would hide that of a later base class.
+            self.idempotency_policy = IdempotencyPolicy()
         # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoints.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]

@@ -125,3 +125,9 @@ def test_the_mixin_does_not_hide_what_a_later_base_class_says_about_keys(hidden)
     with pytest.raises(TypeError, match=f"hides its {next(iter(hidden))}. Let AccountView inherit"):
         type("Pay", (IdempotencyMixin, base), {})
     assert type("Pay", (IdempotencyMixin, base), hidden).as_view(), "the view says it again"
+
+
+def test_idempotent_keeps_the_policy_that_a_class_without_the_mixin_has():
+    base = type("AccountView", (APIView,), {"idempotency_policy": IdempotencyPolicy(required=False)})
+    policy = idempotent(endpoint="pay")(base.as_view()).cls.idempotency_policy
+    assert (policy.required, policy.endpoint) == (False, "pay")

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 from uuid import uuid4
 
 import pytest
-from django.contrib.admin import AdminSite
+from django.contrib.admin import AdminSite, ModelAdmin
 from django.contrib.auth.models import Group
 from django.urls import path
 
@@ -82,3 +82,8 @@ def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user
         request.user, request.csrf_processing_done = admin_user, True
         response = model_admin.change_view(request, str(group.pk))
     assert (response.status_code, response["Idempotent-Replayed"]) == (302, "true")
+
+
+def test_the_policy_of_a_later_base_class_counts():
+    base = type("TenantAdmin", (ModelAdmin,), {"idempotency_policy": IdempotencyPolicy(required=True)})
+    assert type("GroupAdmin", (IdempotentModelAdmin, base), {})(Group, site).add_view.idempotency_policy.required
