@@ -28,7 +28,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
-from ..storage.errors import error_class
+from ..storage.errors import error_class, is_in_broken_transaction
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
@@ -165,7 +165,9 @@ class TransactionalClaim(Claim):
             )
         else:
             self.refuse_if_transient(error)
-            self._require_session()  # The view may have caught the first error, and failed at its next query.
+            # Not after any error: one that ends the session each time, such as a row that is too large, would hide.
+            if is_of_driver or is_in_broken_transaction(error):
+                self._require_session()
 
     def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:
         """Release the key after an error that a stream or a codec of the project may have raised."""

@@ -11,7 +11,7 @@ from operator import attrgetter
 
 import pytest
 from django.contrib.auth import SESSION_KEY
-from django.db import OperationalError, close_old_connections, connection, connections, transaction
+from django.db import DataError, OperationalError, close_old_connections, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
@@ -337,6 +337,18 @@ class TestGoneMeanwhile:
         site.add(way(Handling(handle, answers()), {}))
         assert problem(site.send()) == "transaction-conflict"
         assert site.send().status_code == 201
+
+    def test_the_session_ends_with_an_error_that_no_retry_gets_past(self, site):
+        """MariaDB ends it for a row that is too large. A 503 would hide that error."""
+
+        def handle(call):
+            hang_up()
+            with pytest.raises(OperationalError):
+                effect()
+            raise DataError("too large")
+
+        site.add(viewset(Handling(handle), {}))
+        assert (site.send().exc_info[0], records()) == (DataError, 0)
 
     def test_the_session_ends_and_the_handler_does_not_notice(self, site, mode):
         def handle(call):
