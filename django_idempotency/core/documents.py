@@ -61,6 +61,8 @@ class _Copying:
         if isinstance(value, dict | list | tuple) and not room:
             raise NotStorable(f"{path} is nested more than {_DEEPEST} deep, or holds itself.")
         if isinstance(value, dict):
+            if _hides_values(value):
+                raise NotStorable(f"{path} has several values for one name: pass dict(data.lists()) or data.dict().")
             for name in value:
                 if not isinstance(name, str):
                     raise NotStorable(f"{path} has a key that is a {type(name).__name__}: JSON has only strings.")
@@ -77,6 +79,12 @@ class _Copying:
         if self.is_stored and _NOT_STORABLE.search(value):
             raise NotStorable(f"{path} holds a NUL or a lone surrogate, which PostgreSQL cannot store.")
         return str.__str__(value)
+
+
+def _hides_values(value: dict[Any, Any]) -> bool:
+    """Return ``True`` for a ``QueryDict`` with several values for one name. It shows only the last one."""
+    stored = dict.values(value) if hasattr(type(value), "getlist") else ()
+    return any(isinstance(each, list) and len(each) > 1 for each in stored)
 
 
 def _copy_leaf(value: object, path: str) -> Any:

@@ -9,6 +9,7 @@ from enum import Enum, IntEnum
 from uuid import UUID
 
 import pytest
+from django.http import QueryDict
 from django.utils.safestring import mark_safe
 from hypothesis import given, strategies as st
 
@@ -166,3 +167,10 @@ def test_a_name_of_a_client_cannot_clear_the_terminal_that_shows_the_error():
 def test_a_long_name_is_not_copied_for_each_of_its_members():
     with pytest.raises(NotStorable, match=r"^parameters\.k{40}\[1\] holds a NUL"):
         as_document({"k" * 1000: [0, "\0"]}, "parameters")
+
+
+def test_a_form_with_several_values_for_one_name_is_refused():
+    """Only the last one would be compared, so another order would look like a retry."""
+    assert as_document(QueryDict("item=tv"), "data") == {"item": "tv"}
+    with pytest.raises(NotStorable, match=r"data has several values for one name"):
+        as_document(QueryDict("item=tv&item=cable"), "data")
