@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from copy import copy
+from copy import copy, deepcopy
 from dataclasses import dataclass
 from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
@@ -76,6 +76,7 @@ class _ContractSchema(_Base):
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
         if operation is not None and (policy := self._find_policy(method)) is not None:
+            operation = deepcopy(operation)  # Other operations may share its parts.
             add_contract(operation, policy, _register_problem(registry))
         return operation
 

@@ -56,14 +56,17 @@ def add_contract(
     if policy.key is None and all(each.get("name", "").lower() != current().HEADER.lower() for each in parameters):
         parameters.append(_describe_key(policy))
     responses = operation.setdefault("responses", {})
-    for status, response in responses.items():
-        if str(status).isdigit() and policy.outcomes.decision(int(status)) is Decision.SEAL:
+    described = {str(status): response for status, response in responses.items()}
+    for name, response in described.items():
+        if name.isdigit() and "$ref" not in response and policy.outcomes.decision(int(name)) is Decision.SEAL:
             response.setdefault("headers", {}).setdefault("Idempotent-Replayed", _REPLAYED)
     for status, refusals in _find_refusals(policy).items():
         # An exact status hides "4XX" and "default", so copy the content that the project has described there.
         general = responses.get(f"{status // 100}XX") or responses.get("default") or {}
         inherited = {"content": deepcopy(general["content"])} if "content" in general else {}
-        response = responses.setdefault(status_type(status), inherited)
+        response = described.get(str(status)) or responses.setdefault(status_type(status), inherited)
+        if "$ref" in response:  # OpenAPI allows nothing beside it.
+            continue
         if "content" not in response and (response or status in (400, 422)):
             # The endpoint may send this status too, with a body that the project has not described. This type comes
             # first, because generated clients ask for the first one, and no renderer offers problem documents.

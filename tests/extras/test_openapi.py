@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from copy import deepcopy
 from datetime import timedelta
 from typing import Any
 
@@ -192,6 +193,17 @@ def test_each_status_has_a_copy_of_that():
     responses = {"4XX": {"content": {"application/json": {"schema": {}}}}}
     add_contract({"responses": responses}, current().resolve(IdempotencyPolicy()), {})
     assert responses["400"]["content"]["application/json"] is not responses["4XX"]["content"]["application/json"]
+
+
+def test_a_description_that_operations_share_is_not_changed(generate):
+    declared = {200: {"description": "Done"}, 400: {"description": "No"}, 409: {"$ref": "#/paths"}}
+    shared = {"operationId": "order", "responses": declared}
+    before = deepcopy(shared)
+    patterns = [path("orders/", view(post=extend_schema(operation=shared)(handle())).as_view())]
+    responses = SchemaGenerator(patterns=patterns).get_schema(public=True)["paths"]["/orders/"]["post"]["responses"]
+    assert shared == before
+    assert "application/problem+json" in responses[400]["content"]
+    assert ("400" in responses, responses[409]) == (False, {"$ref": "#/paths"})
 
 
 def test_a_generated_client_asks_for_a_type_that_the_view_can_render(generate):
