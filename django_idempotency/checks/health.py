@@ -83,8 +83,8 @@ def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
 def weighed(message: CheckMessage) -> CheckMessage:
     """Give a message about the store's health the level that fits the command, which stops at an error.
 
-    Only ``check --deploy`` stops at each of them. Containers run ``check --database`` and ``migrate`` when they start,
-    and must start even if a key needs review, or the server is a standby.
+    Only ``check --deploy`` stops at each of them. Many containers run ``check --database`` and ``migrate`` when they
+    start, and must start even if a key needs review.
     """
     if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
