@@ -165,7 +165,7 @@ class TransactionalClaim(Claim):
             )
         else:
             self.refuse_if_transient(error)
-            # Not after any error: one that ends the session each time, such as a row that is too large, would hide.
+            # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
             if is_of_driver or is_in_broken_transaction(error):
                 self._require_session()
 
