@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import resources
 from typing import Any
 
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations import CreateModel
 
 from ..core.wording import advise_to_migrate
@@ -59,8 +60,9 @@ class CreateKeyTable(CreateExactTable):
 
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         if self._is_partitioned(app_label, schema_editor, to_state):
-            for name in ("tables", *FUNCTIONS):
-                schema_editor.execute(_sql(name), params=None)
+            for statement in _read_statements():
+                # The editor of django-multitenant would cut the body of a function at each semicolon.
+                BaseDatabaseSchemaEditor.execute(schema_editor, statement, params=None)
         else:
             super().database_forwards(app_label, schema_editor, from_state, to_state)
 
@@ -78,5 +80,10 @@ class CreateKeyTable(CreateExactTable):
         return connection.vendor == "postgresql" and self.allow_migrate_model(connection.alias, model)
 
 
-def _sql(name: str) -> str:
+def _read_statements() -> list[str]:
+    """Return each statement by itself, because a connection that prepares them takes only one at a time."""
+    return [*_read_script("tables").split(";\n\n"), *map(_read_script, FUNCTIONS)]
+
+
+def _read_script(name: str) -> str:
     return resources.files(__package__).joinpath("sql", f"{name}.sql").read_text(encoding="utf-8")

@@ -166,6 +166,30 @@ def test_it_applies_and_makes_partitions_under_a_wrapper_that_adds_parameters(la
 
 
 @pytest.mark.full
+def test_it_applies_where_each_statement_is_prepared(lab):
+    before, alias = objects(lab), lab.session(options={"server_side_binding": True, "prepare_threshold": 0})
+    migrate(lab.aliases[0], "zero")
+    migrate(alias)
+    assert objects(lab) == before
+
+
+@pytest.mark.full
+def test_it_applies_under_an_editor_that_cuts_statements_at_semicolons(lab, monkeypatch):
+    """As that of django-multitenant does."""
+    session, before = connections[lab.aliases[0]], objects(lab)
+
+    class Cutting(session.SchemaEditorClass):
+        def execute(self, sql, params=()):
+            for part in filter(str.strip, str(sql).split(";")):
+                super().execute(part, params)
+
+    migrate(session.alias, "zero")
+    monkeypatch.setattr(session, "SchemaEditorClass", Cutting)
+    migrate(session.alias)
+    assert objects(lab) == before
+
+
+@pytest.mark.full
 def test_after_a_restore_without_the_tables_it_applies_again(lab):
     """``pg_dump`` cannot leave out functions."""
     made = objects(lab)
