@@ -50,9 +50,6 @@ HEALTH = {
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
 
-_NO_REASON_TO_STOP_MIGRATE = frozenset({"E030", "E033"})
-"""A table that is locked, and a server that is read-only. If there is anything to apply, ``migrate`` notices them."""
-
 # Fifteen sweeps of the schedule that this package proposes. No restart of a service or of cron takes that long.
 _NO_SWEEP = timedelta(minutes=15)
 
@@ -84,11 +81,11 @@ def weighed(message: CheckMessage) -> CheckMessage:
     """Give a message about the store's health the level that fits the command, which stops at an error.
 
     Only ``check --deploy`` stops at each of them. Many containers run ``check --database`` and ``migrate`` when they
-    start, and must start even if a key needs review.
+    start, and must start even if a key needs review. If a fault keeps a migration from being applied, that one fails.
     """
     if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
-    if sys.argv[1:2] == ["migrate"] and short_id(message) in _NO_REASON_TO_STOP_MIGRATE:
+    if sys.argv[1:2] == ["migrate"] and short_id(message) in HEALTH:
         return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     return message
 

@@ -1349,6 +1349,13 @@ class TestDatabases:
         assert ids(messages) == {"E035"}
         assert "INSERT on idempotency_key_in_flight" in text(messages)
 
+    @pytest.mark.full
+    def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch):
+        """Many containers run it when they start, and most of their requests have no key."""
+        monkeypatch.setattr(sys, "argv", ["manage.py", "migrate"])
+        role()
+        assert [(each.id, each.is_serious()) for each in of_database()] == [("django_idempotency.E035", False)]
+
     def test_the_rights_that_the_hint_names_are_enough(self, cursor, role):
         role(*OF_KEYS, *OF_COUNTS)
         assert of_database() == []
