@@ -14,7 +14,8 @@ def error_class(error: BaseException) -> str:
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections
-    1045: "08004",  # access denied
+    1044: "08004",  # access to the database is denied
+    1045: "08004",  # access to the server is denied
     1053: "57P01",  # the server is shut down
     1142: "42501",  # a right on the table is missing
     1143: "42501",
@@ -28,6 +29,7 @@ _STATES = {
     1792: "25006",
     1927: "57P01",  # the session was killed
     1969: "57014",  # max_statement_time
+    4151: "08004",  # the account is locked
 }
 """The numbers of MariaDB's errors, and the SQLSTATE that PostgreSQL gives the same error."""
 
