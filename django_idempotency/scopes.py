@@ -148,8 +148,8 @@ def _is_renewed(credential: Any) -> bool:
 
 _OF_RENEWED = ("session_key", "payload", "claims")
 
-# RFC 7515 and 7516: "ey" is the beginning of a JSON object. Some issuers pad it, and some projects keep "Bearer".
-_WEB_TOKEN = re.compile(r"(\w+ )?ey[\w=-]+(\.[\w=-]*){2,4}")
+# RFC 7515 and 7516: a JSON object begins with "ey" or "ew". Some issuers pad it, and some projects keep "Bearer".
+_WEB_TOKEN = re.compile(r"(\w+ )?e[wy][\w=-]+(\.[\w=-]*){2,4}")
 
 
 @cache

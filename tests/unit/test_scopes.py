@@ -189,7 +189,7 @@ def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
     assert "by_credential" in record.message
 
 
-@each("token", ["eyJhbGc=.eyJzdWI=.c2ln", "Bearer eyJhbGc.eyJzdWI.c2ln"])
+@each("token", ["eyJhbGc=.eyJzdWI=.c2ln", "Bearer eyJhbGc.eyJzdWI.c2ln", "ewogICJhbGc.eyJzdWI.c2ln"])
 def test_a_web_token_in_an_unusual_form_is_no_api_key(token):
     assert by_credential(request(User(pk=7), token)) == "auth.user:7"
 
