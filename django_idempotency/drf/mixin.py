@@ -181,7 +181,9 @@ def _validate_order(cls: type) -> None:
 
 def _validate_nothing_hidden(cls: type) -> None:
     """:raises TypeError: a base class has a policy or a hook, and the default of the mixin comes before it."""
-    hooks = [name for name in vars(IdempotencyMixin) if "idempoten" in name and not overrides(cls, name)]
+    hooks = [name for name in vars(IdempotencyMixin) if "idempoten" in name]
+    if overrides(cls, "idempotency_policy"):  # An override of a method would reach the default by super().
+        hooks.remove("idempotency_policy")
     for base in cls.__mro__[cls.__mro__.index(IdempotencyMixin) + 1 :]:
         if hidden := [name for name in hooks if name in vars(base)]:
             raise TypeError(

@@ -124,7 +124,14 @@ def test_the_mixin_does_not_hide_what_a_later_base_class_says_about_keys(hidden)
     base = type("AccountView", (APIView,), hidden)
     with pytest.raises(TypeError, match=f"hides its {next(iter(hidden))}. Let AccountView inherit"):
         type("Pay", (IdempotencyMixin, base), {})
-    assert type("Pay", (IdempotencyMixin, base), hidden).as_view(), "the view says it again"
+
+
+def test_a_view_may_replace_the_policy_of_a_later_base_class_and_not_extend_its_hook():
+    """``super()`` would find the default of the mixin, whose scope knows no tenants."""
+    policy, hook = {"idempotency_policy": IdempotencyPolicy(required=False)}, {"get_idempotency_scope": lambda *_: "a"}
+    assert type("Pay", (IdempotencyMixin, type("AccountView", (APIView,), policy)), policy).as_view()
+    with pytest.raises(TypeError, match="hides its get_idempotency_scope"):
+        type("Pay", (IdempotencyMixin, type("AccountView", (APIView,), hook)), hook)
 
 
 def test_idempotent_keeps_the_policy_that_a_class_without_the_mixin_has():
