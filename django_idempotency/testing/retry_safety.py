@@ -179,7 +179,8 @@ class _Trial:
         if REPLAYED in response:
             self._fail(
                 "Another caller got the response of the first one.",
-                "The scope in the policy must be different for each caller.",
+                "The scope in the policy must be different for each caller. If the headers name the caller, pass "
+                "other_headers, and no user.",
             )
         if not looked_up:
             self.report.not_tried.append(
