@@ -11,7 +11,15 @@ from operator import attrgetter
 
 import pytest
 from django.contrib.auth import SESSION_KEY
-from django.db import DataError, OperationalError, close_old_connections, connection, connections, transaction
+from django.db import (
+    DataError,
+    InterfaceError,
+    OperationalError,
+    close_old_connections,
+    connection,
+    connections,
+    transaction,
+)
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
@@ -349,6 +357,17 @@ class TestGoneMeanwhile:
 
         site.add(viewset(Handling(handle), {}))
         assert (site.send().exc_info[0], records()) == (DataError, 0)
+
+    @pytest.mark.full
+    def test_the_session_ends_and_the_driver_refuses_the_next_statement(self, site):
+        def handle(call):
+            hang_up()
+            with pytest.raises(OperationalError):
+                rows()
+            raise InterfaceError(0, "")  # as PyMySQL does
+
+        site.add(viewset(Handling(handle), {}))
+        assert problem(site.send()) == "transaction-conflict"
 
     def test_the_session_ends_and_the_handler_does_not_notice(self, site, mode):
         def handle(call):
