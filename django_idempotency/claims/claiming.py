@@ -94,7 +94,8 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         hit_failpoint("after_claim")
     except BaseException as error:
         attempt.give_up(error)
-        if isinstance(error, DatabaseFailure) and not is_in_broken_transaction(error):
+        is_of_project = transactions.has_project_failed or is_in_broken_transaction(error)
+        if isinstance(error, DatabaseFailure) and not is_of_project:
             drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
             _log_outage(alias, error)
             reporter.report_arrival(RequestOutcome.UNAVAILABLE)

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import Error as DatabaseFailure, connections, transaction
+from django.db import DataError, Error as DatabaseFailure, IntegrityError, ProgrammingError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
@@ -57,6 +57,8 @@ class RequestTransactions:
         self.on_reopen = on_reopen
         self._joins = joins
         self._blocks: dict[str, Block] = {}
+        self.has_project_failed = False
+        """Whether a constraint or a hook of the project has raised an error of the database. That is no outage."""
 
     def open(self, *extra: str) -> None:
         """Begin the transactions of ATOMIC_REQUESTS and those on the ``extra`` aliases, unless they are open."""
@@ -100,7 +102,16 @@ class RequestTransactions:
     def reopen(self, *extra: str) -> None:
         self.open(*extra)
         self.mark_beginnings()
-        self.on_reopen()
+        with self._running_project():
+            self.on_reopen()
+
+    @contextmanager
+    def _running_project(self) -> Iterator[None]:
+        try:
+            yield
+        except (DataError, IntegrityError, ProgrammingError):
+            self.has_project_failed = True
+            raise
 
     def begin_others_again(self, alias: str) -> None:
         """Roll back the transactions on all other databases than ``alias``, and begin them again."""
@@ -194,7 +205,8 @@ class RequestTransactions:
                     require_whole(each)
             for alias in earlier:
                 let_hooks_wait(connections[alias], connections[last])
-        self.end(last=last)
+        with self._running_project():
+            self.end(last=last)
 
     def count_hooks(self) -> int:
         """Return how many ``on_commit`` hooks of the project wait for the transactions."""

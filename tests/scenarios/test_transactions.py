@@ -456,6 +456,22 @@ class TestSetLocal:
         assert site.send().json() == ["0", "on"]
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("hook", ["idempotent_transaction_began", "on_commit"])
+def test_an_error_of_the_project_during_a_leased_claim_is_no_outage(site, in_atomic_requests, hook):
+    """The client would retry a 503 in vain, and the log would advise to migrate the table of keys."""
+
+    def fail(*args):
+        raise IntegrityError("of the project")
+
+    in_atomic_requests()
+    members = {"check_permissions": lambda *_: transaction.on_commit(fail)} if hook == "on_commit" else {hook: fail}
+    site.add(viewset(Handling(answers()), {"mode": IdempotencyMode.LEASED}, **members))
+    response = site.send()
+    assert (response.status_code, rows(), records()) == (500, 0, 0)
+    assert str(response.exc_info[1]) == "of the project"
+
+
 class TestSeveralDatabases:
     def both(self, status):
         def handle(call):
