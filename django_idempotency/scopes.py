@@ -27,13 +27,15 @@ _NOBODY = frozenset({"", "None", "0"})
 """The primary keys, as text, of users that were made from a token without an id. All of them would be one caller."""
 
 
-_SCHEMA_ENGINES = {"django_tenants", "django_pgschemas", "tenant_schemas"}
+_SCHEMA_PACKAGES = {"django_tenants", "django_pgschemas", "tenant_schemas"}
 
 
 def have_tenants_schemas() -> bool:
     """Return ``True`` if each tenant of the project has a schema. Then rows of two tenants can have the same id."""
-    engines = {database["ENGINE"].partition(".")[0] for database in connections.settings.values()}
-    return bool(engines & _SCHEMA_ENGINES or getattr(settings, "TENANT_MODEL", None))
+    # The apps too, because the engine may be a subclass in the project.
+    used = [*(database["ENGINE"] for database in connections.settings.values()), *settings.INSTALLED_APPS]
+    packages = {name.partition(".")[0] for name in used}
+    return bool(packages & _SCHEMA_PACKAGES or getattr(settings, "TENANT_MODEL", None))
 
 
 def schema_of_tenant() -> str | None:
@@ -63,6 +65,8 @@ def name_user(user: Any) -> str | None:
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
     if str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk):
+        return None
+    if callable(pk) or " at 0x" in str(pk):  # Its text has an address in memory, which the next user may get.
         return None
     if not isinstance(user, Model):
         cls = user.__class__  # not type(): request.user is a lazy object

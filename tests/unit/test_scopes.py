@@ -101,6 +101,12 @@ def test_pgschemas_keeps_the_schema_in_a_module_of_its_own(monkeypatch):
     assert schema_of_tenant() == "acme"
 
 
+def test_pgschemas_is_known_by_its_app_if_the_project_has_an_engine_of_its_own(monkeypatch):
+    assert not scopes.have_tenants_schemas()
+    monkeypatch.setattr(scopes, "settings", SimpleNamespace(INSTALLED_APPS=["django_pgschemas"]))
+    assert scopes.have_tenants_schemas()
+
+
 def test_users_that_are_no_models_are_told_apart_by_their_class():
     users = [token_user("abc"), token_user("abc", "partners.tokens")]
     assert [by_user(request(user)) for user in users] == ["shop.tokens.TokenUser:abc", "partners.tokens.TokenUser:abc"]
@@ -127,6 +133,7 @@ def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
         token_user("None"),
         token_user((1, None)),
         token_user({}),
+        token_user(object()),
         Member(),
     ],
 )
