@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from rest_framework.schemas.inspectors import ViewInspector
 
 from ..core.policy import ResolvedPolicy
-from ..http.openapi import PROBLEM, add_contract
+from ..http.openapi import PROBLEM, with_contract
 from .policies import actions_of, find_policy
 
 if TYPE_CHECKING:
@@ -76,8 +76,7 @@ class _ContractSchema(_Base):
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
         if operation is not None and (policy := self._find_policy(method)) is not None:
-            operation = deepcopy(operation)  # Other operations may share its parts.
-            add_contract(operation, policy, _register_problem(registry))
+            return with_contract(operation, policy, _register_problem(registry))
         return operation
 
     def _find_policy(self, method: str) -> ResolvedPolicy | None:
@@ -101,7 +100,7 @@ def _register_problem(registry: Any) -> dict[str, Any]:
     from drf_spectacular.plumbing import ResolvedComponent
 
     component: Any = ResolvedComponent(  # type: ignore[no-untyped-call]
-        "IdempotencyProblem", ResolvedComponent.SCHEMA, PROBLEM, "IdempotencyProblem"
+        "IdempotencyProblem", ResolvedComponent.SCHEMA, deepcopy(PROBLEM), "IdempotencyProblem"
     )
     registry.register_on_missing(component)
     ref: dict[str, Any] = component.ref

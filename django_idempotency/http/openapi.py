@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from copy import deepcopy
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Any
 
@@ -42,16 +41,17 @@ _RETRY_AFTER = {
 }
 
 
-def add_contract(
+def with_contract(
     operation: dict[str, Any], policy: ResolvedPolicy, problem: dict[str, Any], status_type: Callable[[int], Any] = str
-) -> None:
-    """Add the header of the key, the refusals and the header of a replay to an operation of a schema.
+) -> dict[str, Any]:
+    """Return an operation of a schema with the header of the key, the refusals and the header of a replay.
 
     What the project has described itself stays as it is.
 
     :param problem: the schema of a problem document, or a reference to it.
     :param status_type: of the keys in ``responses``.
     """
+    operation = _copy(operation)  # Other operations may share its parts.
     parameters = operation.setdefault("parameters", [])
     if policy.key is None and all(each.get("name", "").lower() != current().HEADER.lower() for each in parameters):
         parameters.append(_describe_key(policy))
@@ -63,7 +63,7 @@ def add_contract(
     for status, refusals in _find_refusals(policy).items():
         # An exact status hides "4XX" and "default", so copy the content that the project has described there.
         general = responses.get(f"{status // 100}XX") or responses.get("default") or {}
-        inherited = {"content": deepcopy(general["content"])} if "content" in general else {}
+        inherited = {"content": _copy(general["content"])} if "content" in general else {}
         response = described.get(str(status)) or responses.setdefault(status_type(status), inherited)
         if "$ref" in response:  # OpenAPI allows nothing beside it.
             continue
@@ -77,6 +77,14 @@ def add_contract(
         response.setdefault("content", {}).setdefault("application/problem+json", {"schema": problem})
         if status in (409, 503):
             response.setdefault("headers", {}).setdefault("Retry-After", _RETRY_AFTER)
+    return {name: _copy(part) for name, part in operation.items()}  # A hook of the project may change what was added.
+
+
+def _copy(part: Any) -> Any:
+    """Copy each dictionary and list. ``deepcopy`` fails on other values of a schema, such as ``dict.keys()``."""
+    if isinstance(part, Mapping):
+        return {name: _copy(value) for name, value in part.items()}
+    return [_copy(each) for each in part] if isinstance(part, list) else part
 
 
 def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import deepcopy
 from dataclasses import replace
 from functools import lru_cache, partial, wraps
 from inspect import isasyncgenfunction
@@ -23,7 +22,7 @@ from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply
 from ..http.asynchronous import needs_thread, to_async
 from ..http.atomic_requests import transactions_of
 from ..http.layers import dotted_path
-from ..http.openapi import PROBLEM, add_contract
+from ..http.openapi import PROBLEM, with_contract
 from ..http.validation import find_access_decorator, validate_name
 from .guard import Guard, is_in_force
 from .inspection import find_operations
@@ -135,7 +134,7 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
         return  # A system check reports it.
     if not resolved.methods.issuperset(operation.methods):
         return  # Ninja describes all methods of an operation at once, and some are not protected.
-    extra = deepcopy(operation.openapi_extra or {})
+    extra = dict(operation.openapi_extra or {})
     # Ninja has numbers, and "409" beside 409 would be one name twice in the JSON.
     responses = extra["responses"] = {
         int(status) if str(status).isdigit() else status: each for status, each in extra.get("responses", {}).items()
@@ -143,7 +142,7 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
     for status in operation.response_models:
         if isinstance(status, int):  # not the ellipsis, which stands for all others
             responses.setdefault(status, {})
-    add_contract(extra, resolved, PROBLEM, int)
+    extra = with_contract(extra, resolved, PROBLEM, int)
     # This map has the names of the parameters, also of those in a Schema. Ninja has no public one.
     declared = {name.lower() for model in operation.models for name in getattr(model, "__ninja_flatten_map__", ())}
     if (header := current().HEADER.lower()) in declared:

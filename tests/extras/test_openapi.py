@@ -25,7 +25,7 @@ from rest_framework.viewsets import ViewSet
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.conf import current
 from django_idempotency.drf import IdempotencyMixin, idempotent
-from django_idempotency.http.openapi import add_contract
+from django_idempotency.http.openapi import with_contract
 from django_idempotency.ninja import idempotent as idempotent_operation
 
 KEY = "Idempotency-Key"
@@ -191,8 +191,17 @@ def test_so_does_what_it_describes_for_a_range_or_by_default(generate):
 def test_each_status_has_a_copy_of_that():
     """A hook that puts each body into an envelope would wrap a shared one several times."""
     responses = {"4XX": {"content": {"application/json": {"schema": {}}}}}
-    add_contract({"responses": responses}, current().resolve(IdempotencyPolicy()), {})
+    responses = with_contract({"responses": responses}, current().resolve(IdempotencyPolicy()), {})["responses"]
     assert responses["400"]["content"]["application/json"] is not responses["4XX"]["content"]["application/json"]
+    assert responses["409"]["headers"]["Retry-After"] is not responses["503"]["headers"]["Retry-After"]
+
+
+def test_a_description_may_have_values_that_cannot_be_copied(generate):
+    currencies = {"EUR": "Euro"}.keys()
+    described = extend_schema(request=Order, responses={201: {"type": "string", "enum": currencies}})
+    patterns = [path("orders/", view(post=described(handle())).as_view())]
+    (key,) = keys_of(SchemaGenerator(patterns=patterns).get_schema(public=True)["paths"]["/orders/"]["post"])
+    assert key["required"]
 
 
 def test_a_description_that_operations_share_is_not_changed(generate):
