@@ -26,6 +26,7 @@ from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.encoding import force_str
+from django.utils.functional import cached_property
 
 from ..core.contexts import contextmanager
 from ..core.errors import MalformedBody, MalformedKey, without_arguments
@@ -93,8 +94,9 @@ class _UnreadBody:
         self._request: Any = request
         self.source = source
 
-    def keep(self) -> Any:
-        """Read the whole body, and return it as a file."""
+    @cached_property  # Before Python 3.12, that of functools would let all uploads wait for one lock.
+    def file(self) -> Any:
+        """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
         # To Django, 0 means that all bodies go to disk. To Python, it means that none does.
         in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
         file = _KeptBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
@@ -120,10 +122,13 @@ class _UnreadBody:
         return False  # From 6.1 on, Django asks before it reads.
 
     def read(self, *size: int | None) -> Any:
-        return self.keep().read(*size)
+        return self.file.read(*size)
 
     def readline(self, *size: int | None) -> Any:
-        return self.keep().readline(*size)
+        return self.file.readline(*size)
+
+    def close(self) -> None:
+        """Leave the file open: only a copy of the request closes this object, and the original needs the file."""
 
 
 def _close_both(file: Any, close_request: Callable[[], None]) -> None:
@@ -266,16 +271,17 @@ def read_body(request: HttpRequest) -> Body:
     :raises MalformedBody: a part of the body is missing, so different requests could look the same.
     :raises ImproperlyConfigured: something in front of the view has consumed the stream.
     """
-    if hasattr(request, "_body"):  # A middleware may have replaced it, for example to decrypt it.
-        if _is_cut_off(request):
-            raise MalformedBody(_BROKEN_OFF)
+    if hasattr(request, "_body") and _is_cut_off(request):
+        raise MalformedBody(_BROKEN_OFF)
+    # A middleware may have replaced the body, for example to decrypt it. Or by nothing, after its form was parsed.
+    if hasattr(request, "_body") and (request.body or not _is_parsed(request)):
         raw: Any = request.body
         return _read_file(request, io.BytesIO(raw.encode() if isinstance(raw, str) else raw))
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = _is_parsed(request)
     with broken_body_refused():
-        file = stream.keep() if isinstance(stream, _UnreadBody) else stream
+        file = stream.file if isinstance(stream, _UnreadBody) else stream
         # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
         is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
     if not is_whole:
@@ -290,7 +296,9 @@ def read_body(request: HttpRequest) -> Body:
 def _is_cut_off(request: Any) -> bool:
     """Return ``True`` if ``request.body`` has only a part of what the client wanted to send, ``False`` otherwise."""
     stream: Any = getattr(request, "_stream", None)
-    if not (isinstance(stream, io.BytesIO) and len(stream.getvalue()) < (_read_length(request) or 0)):
+    length = _read_length(request) or 0
+    # A middleware that has unpacked the body may have put its length there.
+    if not isinstance(stream, io.BytesIO) or len(stream.getvalue()) >= length or len(request.body) == length:
         return False
     # A middleware may have replaced the stream too, and left the length. Most do so with JSON, which shows its end.
     if _is_json(request.content_type or ""):

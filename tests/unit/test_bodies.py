@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import gzip
 import io
 import tracemalloc
@@ -170,6 +171,30 @@ def test_a_body_that_middleware_put_in_the_place_of_another_one():
     assert read_body(request) == read_body(post(b'{"a": 1}'))
     request._stream = io.BytesIO(request.body)  # The header has the length of the longer body still.
     assert read_body(request) == read_body(post(b'{"a": 1}'))
+
+
+def test_a_body_that_middleware_has_unpacked_and_measured():
+    text = b"1,2\n" * 99
+    request = post(gzip.compress(text), "text/csv")
+    request._body = gzip.decompress(request.body)
+    request.META["CONTENT_LENGTH"] = str(len(text))
+    assert read_body(request) == read_body(post(text, "text/csv"))
+
+
+def test_a_form_counts_although_middleware_has_emptied_the_body_after_parsing_it():
+    one, other = upload([("amount", "1")]), upload([("amount", "100")])
+    for request in (one, other):
+        assert request.POST
+        request._body = b""
+    assert print_of(one) != print_of(other)
+
+
+def test_a_copy_of_the_request_may_read_the_body_first():
+    for make in (lambda: upload([("a", "1")]), lambda: post(b"a=1", FORM)):
+        request = make()
+        keep_readable(request)
+        assert copy.copy(request).POST["a"] == "1"
+        assert print_of(request) == print_of(make())
 
 
 # --- multipart. Django may have parsed it in front of the view, to look for its token against CSRF
