@@ -32,7 +32,6 @@ from ..core.errors import (
     ResponseNotStored,
     StoreUnavailable,
     TransactionConflict,
-    without_arguments,
 )
 from ..core.fingerprint import Content, EmptyBody
 from ..core.keys import record_id
@@ -44,7 +43,7 @@ from ..failpoints import hit_failpoint
 from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
-from ..storage.errors import is_out_of_reach
+from ..storage.errors import error_class, is_out_of_reach
 from ..storage.transactions import find_last_commit
 from .asynchronous import shield_coroutines
 from .bodies import broken_body_refused, keep_place, lend_body, stop_keeping
@@ -335,8 +334,8 @@ class Exchange:
 
 def _accept_without_key(request: HttpRequest, source: KeySource) -> RequestOutcome:
     """:raises MissingKey: the policy requires a key."""
-    # Only if something has parsed the form, as Django's protection against CSRF does.
-    if source.policy.key is None and FORM_FIELD in vars(request).get("_post", ()):
+    form = vars(request).get("_post")  # Only if something has parsed it, as Django's protection against CSRF does.
+    if source.policy.key is None and isinstance(form, Mapping) and FORM_FIELD in form:
         logger.warning("A request to %s has a key in its form, which is not read: set key=from_form.", source.endpoint)
     if source.policy.required:
         raise MissingKey(place_of_key(source.policy.key))
@@ -352,9 +351,8 @@ def _observe(source: KeySource) -> RequestOutcome:
         outcome = RequestOutcome.MALFORMED_KEY
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         # The "key" of the policy does not expect such a request. It is only observed, and must go through.
-        logger.exception(
-            "The key of a request to %s could not be read.", source.endpoint, exc_info=without_arguments(error)
-        )
+        cause = error_class(error)  # Its message may quote the client.
+        logger.error("The key of a request to %s could not be read: %s.", source.endpoint, cause)  # noqa: TRY400
         outcome = RequestOutcome.MALFORMED_KEY
     logger.info("A request to %s is only observed, and counted as %s.", source.endpoint, outcome.value)
     return outcome

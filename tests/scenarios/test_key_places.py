@@ -7,7 +7,6 @@ from uuid import uuid4
 
 import pytest
 from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
-from django.views.debug import ExceptionReporter
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission
 from rest_framework.response import Response
@@ -116,12 +115,25 @@ def test_a_callable_that_fails_stops_no_request_that_is_only_observed(site, way,
     assert site.send(None, {"amount": 5}).status_code == 201
 
 
-def test_the_report_of_its_error_shows_no_body(site, settings, caplog):
+def test_the_log_of_its_error_quotes_nothing_that_the_client_sent(site, settings, caplog):
+    """That may be a secret, or clear a terminal."""
     settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
-    site.add(function(Handling(lambda call: Reply()), {"key": lambda request: json.loads(request.body)["id"]}))
-    site.send(None, b"{" + b"4111" * 2)
-    (logged,) = (record.exc_info for record in caplog.records if record.exc_info)
-    assert "4111" * 2 not in ExceptionReporter(None, *logged).get_traceback_html()
+    site.add(function(Handling(lambda call: Reply()), {"key": lambda request: int(request.body)}))
+    site.send(None, b"card 4111")
+    assert "could not be read: ValueError." in caplog.text
+    assert "card 4111" not in caplog.text
+
+
+@pytest.mark.full
+def test_a_request_without_a_key_may_have_any_json_in_the_place_of_its_form(site):
+    view = function(Handling(lambda call: Reply()), {"required": False})
+
+    def parse_json(request):
+        request.POST = json.loads(request.body)
+        return view(request)
+
+    site.add(parse_json)
+    assert site.send(None, b"null").status_code == 201
 
 
 def test_a_view_without_a_claim_need_not_read_its_whole_body(site, case):
