@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, NoReturn
 
-from django.db import Error as DatabaseFailure, InterfaceError, connections
+from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import (
@@ -166,7 +166,7 @@ class TransactionalClaim(Claim):
         else:
             self.refuse_if_transient(error)
             # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
-            if is_of_driver or is_in_broken_transaction(error) or isinstance(error, InterfaceError):
+            if is_of_driver or is_in_broken_transaction(error):
                 self._require_session()
 
     def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:

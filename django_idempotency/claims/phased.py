@@ -7,9 +7,9 @@ import threading
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import Error as DatabaseFailure, InternalError, connections
+from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
+from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.progress import Progress
@@ -137,8 +137,6 @@ class PhasedClaim(CommittedClaim):
             self.ended = RequestOutcome.RELEASED
             if isinstance(error, DatabaseFailure):
                 self.refuse_if_transient(error)
-                if self.unconfirmed is not None and isinstance(error, InternalError):
-                    raise TransactionConflict from error  # That is how a session ends at a COMMIT behind PgBouncer.
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)

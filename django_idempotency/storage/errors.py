@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from django.db import OperationalError
+from django.db import InterfaceError, InternalError, OperationalError
 from django.db.transaction import TransactionManagementError
 
 
@@ -72,9 +72,12 @@ def keeps_session(error: BaseException) -> bool:
 
 def is_out_of_reach(error: BaseException) -> bool:
     """Return ``True`` if no session could be had, or if it has ended, ``False`` otherwise."""
-    if not isinstance(error, OperationalError):
-        return False
     state = sqlstate(error)
+    if isinstance(error, InterfaceError):  # PyMySQL raises it for each statement after the first that has failed.
+        return state == "08006"
+    # psycopg raises an InternalError if PgBouncer adds an error of its own to that of the server.
+    if not isinstance(error, OperationalError | InternalError):
+        return False
     # The errors of SQLite have none.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
     return is_lost(state) and has_state

@@ -11,15 +11,7 @@ from operator import attrgetter
 
 import pytest
 from django.contrib.auth import SESSION_KEY
-from django.db import (
-    DataError,
-    InterfaceError,
-    OperationalError,
-    close_old_connections,
-    connection,
-    connections,
-    transaction,
-)
+from django.db import DataError, OperationalError, close_old_connections, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
@@ -359,12 +351,18 @@ class TestGoneMeanwhile:
         assert (site.send().exc_info[0], records()) == (DataError, 0)
 
     @pytest.mark.full
-    def test_the_session_ends_and_the_driver_refuses_the_next_statement(self, site):
+    @pytest.mark.parametrize(
+        ("kind", "arguments"),
+        [("InterfaceError", (0, "")), ("InternalError", ("received 2 results",))],
+        ids=["PyMySQL", "psycopg behind PgBouncer"],
+    )
+    def test_the_session_ends_and_the_driver_raises_an_error_of_its_own(self, site, kind, arguments):
         def handle(call):
             hang_up()
             with pytest.raises(OperationalError):
                 rows()
-            raise InterfaceError(0, "")  # as PyMySQL does
+            with connection.wrap_database_errors:
+                raise getattr(connection.Database, kind)(*arguments)
 
         site.add(viewset(Handling(handle), {}))
         assert problem(site.send()) == "transaction-conflict"
