@@ -177,7 +177,7 @@ class PostgresStore:
             if not stopped_before_commit(connection, _BEFORE_SEAL) or transient_cause(error):
                 raise without_arguments(error) from error.__cause__
             return False
-        except SystemExit as error:  # as at the time limit of gunicorn
+        except BaseException as error:  # noqa: BLE001 - a time limit, such as that of gunicorn or gevent
             raise without_arguments(error) from None
         return True
 

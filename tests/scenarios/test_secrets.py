@@ -194,7 +194,7 @@ def test_under_a_codec_the_commit_is_sent_without_the_body(site):
     [
         (PostgresStore, "seal", OperationalError),
         (PortableStore, "seal", OperationalError),
-        (PostgresStore, "seal_and_commit", SystemExit),  # at the time limit of gunicorn
+        (PostgresStore, "seal_and_commit", BaseException),  # at a time limit, such as that of gevent
     ],
 )
 def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
