@@ -273,10 +273,8 @@ def read_body(request: HttpRequest) -> Body:
     """
     if hasattr(request, "_body") and _is_cut_off(request):
         raise MalformedBody(_BROKEN_OFF)
-    # A middleware may have replaced the body, for example to decrypt it. Or by nothing, after its form was parsed.
-    if hasattr(request, "_body") and (request.body or not _is_parsed(request)):
-        raw: Any = request.body
-        return _read_file(request, io.BytesIO(raw.encode() if isinstance(raw, str) else raw))
+    if (raw := _find_raw(request)) is not None:
+        return _read_file(request, io.BytesIO(raw))
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = _is_parsed(request)
@@ -291,6 +289,19 @@ def read_body(request: HttpRequest) -> Body:
     body = _read_file(request, file)
     request._read_started = is_parsed  # type: ignore[attr-defined]  # noqa: SLF001
     return body
+
+
+def _find_raw(request: Any) -> bytes | None:
+    """Return ``request.body`` if it has been read. A middleware may have replaced it, for example to decrypt it."""
+    if not hasattr(request, "_body"):
+        return None
+    raw: bytes = request.body.encode() if isinstance(request.body, str) else request.body
+    # After a form was parsed, some put a summary there, or nothing. The view still gets the whole form.
+    return None if _is_parsed(request) and _boundary_of(request) not in raw else raw
+
+
+def _boundary_of(request: HttpRequest) -> bytes:
+    return f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
 
 
 def _is_cut_off(request: Any) -> bool:
@@ -335,6 +346,8 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
     if not size and behind_wsgi and "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower():
         # Django would read an empty body, so all such requests would look the same.
         raise MalformedBody("it was sent in chunks, of which this server reads nothing; send a Content-Length")
+    if not size and _is_multipart(request) and hasattr(request, "_post") and _read_length(request):
+        return _read_parsed_form(request)  # Something has put back what Django's parser had left of the stream.
     body: Body | None = None
     media_type = _read_media_type(request)
     if not size:
@@ -383,7 +396,7 @@ class _LimitedParts:
 
     def __init__(self, request: HttpRequest, stream: Any) -> None:
         self._stream = stream
-        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+        self._boundary = _boundary_of(request)
         limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
         self._left = inf if None in limits else sum(limits) + 1  # The last boundary begins no part.
 

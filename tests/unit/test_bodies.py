@@ -181,11 +181,12 @@ def test_a_body_that_middleware_has_unpacked_and_measured():
     assert read_body(request) == read_body(post(text, "text/csv"))
 
 
-def test_a_form_counts_although_middleware_has_emptied_the_body_after_parsing_it():
+@pytest.mark.parametrize("name", ["_body", "_stream"])
+def test_a_form_counts_although_middleware_has_replaced_the_body_after_parsing_it(name):
     one, other = upload([("amount", "1")]), upload([("amount", "100")])
     for request in (one, other):
         assert request.POST
-        request._body = b""
+        setattr(request, name, b"a form" if name == "_body" else io.BytesIO(request.read()))
     assert print_of(one) != print_of(other)
 
 
