@@ -280,7 +280,7 @@ def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
     if getattr(response, "status_code", None) not in (200, 422):
         return
     context = getattr(response, "context_data", None)
-    if getattr(getattr(response, "accepted_renderer", None), "format", None) == "html":
+    if "html" in (getattr(getattr(response, "accepted_renderer", None), "media_type", None) or ""):
         context = response.data
     for value in _members(context):
         for form in (value, *_members(value)):  # A view can pass its forms in a list or a dictionary.

@@ -152,7 +152,7 @@ def test_so_does_a_page_of_the_rest_framework(site, templates):
         amount = serializers.IntegerField()
 
     class Page(IdempotencyMixin, APIView):
-        renderer_classes = (TemplateHTMLRenderer,)
+        renderer_classes = (type("Fragment", (TemplateHTMLRenderer,), {"format": "fragment"}),)
         template_name = "order.html"
 
         def post(self, request):
