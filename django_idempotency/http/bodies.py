@@ -271,7 +271,7 @@ def read_body(request: HttpRequest) -> Body:
     :raises MalformedBody: a part of the body is missing, so different requests could look the same.
     :raises ImproperlyConfigured: something in front of the view has consumed the stream.
     """
-    if hasattr(request, "_body") and _is_cut_off(request):
+    if getattr(request, "_body", None) is not None and _is_cut_off(request):
         raise MalformedBody(_BROKEN_OFF)
     if (raw := _find_raw(request)) is not None:
         return _read_file(request, io.BytesIO(raw))
@@ -293,15 +293,11 @@ def read_body(request: HttpRequest) -> Body:
 
 def _find_raw(request: Any) -> bytes | None:
     """Return ``request.body`` if it has been read. A middleware may have replaced it, for example to decrypt it."""
-    if not hasattr(request, "_body"):
-        return None
-    raw: bytes = request.body.encode() if isinstance(request.body, str) else request.body
-    # After a form was parsed, some put a summary there, or nothing. The view still gets the whole form.
-    return None if _is_parsed(request) and _boundary_of(request) not in raw else raw
-
-
-def _boundary_of(request: HttpRequest) -> bytes:
-    return f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+    raw: Any = getattr(request, "_body", None)
+    has_stream = not getattr(request, "_read_started", False) or _is_file(getattr(request, "_stream", None))
+    if not raw and _read_length(request) and has_stream:
+        return None  # Some put nothing there if the body is too large. The REST framework still reads the stream.
+    return raw.encode() if isinstance(raw, str) else raw
 
 
 def _is_cut_off(request: Any) -> bool:
@@ -346,17 +342,18 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
     if not size and behind_wsgi and "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower():
         # Django would read an empty body, so all such requests would look the same.
         raise MalformedBody("it was sent in chunks, of which this server reads nothing; send a Content-Length")
-    if not size and _is_multipart(request) and hasattr(request, "_post") and _read_length(request):
-        return _read_parsed_form(request)  # Something has put back what Django's parser had left of the stream.
     body: Body | None = None
     media_type = _read_media_type(request)
-    if not size:
+    if _is_multipart(request):
+        body = _parse_multipart(request, file, size, media_type) if size else None
+        if body is None and _has_form(request):
+            # The view gets the form that was parsed before something replaced its bytes, such as by a summary.
+            body = _read_parsed_form(request)
+    elif 0 < size <= _LARGEST_FORM and "charset" not in dict(media_type):  # the parsers here assume UTF-8
+        body = _parse_small(request.content_type or "", file.read(), media_type)
+    if body is None and not size:
         # Django decodes the query string with the charset of the body, even if there is no body.
         return EmptyBody(tuple(pair for pair in media_type if pair[0] in ("charset", *_CONTENT_HEADERS)))
-    if _is_multipart(request):
-        body = _parse_multipart(request, file, size, media_type)
-    elif size <= _LARGEST_FORM and "charset" not in dict(media_type):  # the parsers here assume UTF-8
-        body = _parse_small(request.content_type or "", file.read(), media_type)
     file.seek(0)
     return body or OpaqueBody(digest_stream(file), media_type)
 
@@ -386,7 +383,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
         fields, _ = _MultiPartParser(request.META, limited, [hashing], "latin-1").parse()
     except FORM_ERRORS:
         return None
-    if not fields and not hashing.files and not _is_empty_form(request, size):
+    if not fields and not hashing.files and (_has_form(request) or not _is_empty_form(request, size)):
         return None
     return MultipartBody(_pairs(fields), tuple(hashing.files), media_type)
 
@@ -396,7 +393,7 @@ class _LimitedParts:
 
     def __init__(self, request: HttpRequest, stream: Any) -> None:
         self._stream = stream
-        self._boundary = _boundary_of(request)
+        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
         limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
         self._left = inf if None in limits else sum(limits) + 1  # The last boundary begins no part.
 
@@ -475,6 +472,11 @@ def _digest_upload(name: str, upload: Any) -> FileDigest:
 
 def _is_multipart(request: HttpRequest) -> bool:
     return request.content_type == MULTIPART
+
+
+def _has_form(request: HttpRequest) -> bool:
+    """Return ``True`` if fields or files have been parsed already, ``False`` otherwise."""
+    return bool(vars(request).get("_post") or vars(request).get("_files"))
 
 
 def _is_empty_form(request: HttpRequest, size: int) -> bool:

@@ -181,13 +181,23 @@ def test_a_body_that_middleware_has_unpacked_and_measured():
     assert read_body(request) == read_body(post(text, "text/csv"))
 
 
-@pytest.mark.parametrize("name", ["_body", "_stream"])
-def test_a_form_counts_although_middleware_has_replaced_the_body_after_parsing_it(name):
+@pytest.mark.parametrize(("body", "stream"), [(b"", None), (None, None), (None, b""), (b"a form", b"a form")])
+def test_a_form_counts_although_middleware_has_replaced_its_bytes_after_parsing_it(body, stream):
     one, other = upload([("amount", "1")]), upload([("amount", "100")])
     for request in (one, other):
         assert request.POST
-        setattr(request, name, b"a form" if name == "_body" else io.BytesIO(request.read()))
+        request._body = body
+        if stream is not None:
+            request._stream, request.META["CONTENT_LENGTH"] = io.BytesIO(stream), len(stream)
     assert print_of(one) != print_of(other)
+
+
+def test_a_stream_counts_although_middleware_has_put_nothing_in_the_place_of_the_body():
+    """As some do if it is too large for ``request.body``."""
+    request = post(b'{"a": 1}')
+    request._body = b""
+    assert print_of(request) == print_of(post(b'{"a": 1}'))
+    assert request.read() == b'{"a": 1}'
 
 
 def test_a_copy_of_the_request_may_read_the_body_first():
