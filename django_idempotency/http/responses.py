@@ -280,7 +280,9 @@ def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
     if getattr(response, "status_code", None) not in (200, 422):
         return
     context = getattr(response, "context_data", None)
-    if "html" in (getattr(getattr(response, "accepted_renderer", None), "media_type", None) or ""):
+    renderer = getattr(response, "accepted_renderer", None)
+    # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
+    if getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context"):
         context = response.data
     for value in _members(context):
         for form in (value, *_members(value)):  # A view can pass its forms in a list or a dictionary.

@@ -14,7 +14,7 @@ from django.template import engines
 from django.template.response import TemplateResponse
 from django.utils.functional import SimpleLazyObject
 from rest_framework import serializers
-from rest_framework.renderers import TemplateHTMLRenderer
+from rest_framework.renderers import BrowsableAPIRenderer, JSONRenderer, TemplateHTMLRenderer
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
@@ -165,6 +165,22 @@ def test_so_does_a_page_of_the_rest_framework(site, templates):
     assert b"valid integer" in site.send(body=b"amount=ten", content_type=FORM).content
     assert site.send(body=b"amount=10", content_type=FORM).status_code == 200
     assert rows() == 1
+
+
+@pytest.mark.full
+def test_the_browsable_api_is_no_such_page(site):
+    class Bare(BrowsableAPIRenderer):
+        def render(self, *arguments, **named):
+            return "a page"
+
+    class Import(IdempotencyMixin, APIView):
+        renderer_classes = (Bare, JSONRenderer)
+
+        def post(self, request):
+            return Response({"skipped": Order({"amount": "ten"}).errors})
+
+    site.add(Import.as_view())
+    assert (site.send().status_code, records()) == (200, 1)
 
 
 def test_a_page_that_has_saved_something_is_recorded_whatever_else_is_on_it(site, mode):
