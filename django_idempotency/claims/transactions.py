@@ -10,12 +10,13 @@ from types import MappingProxyType
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DataError, Error as DatabaseFailure, IntegrityError, ProgrammingError, connections, transaction
+from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
 from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..signals import report
+from ..storage.errors import may_pass
 from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
 from ..storage.transactions import (
     cannot_commit,
@@ -109,8 +110,8 @@ class RequestTransactions:
     def _running_project(self) -> Iterator[None]:
         try:
             yield
-        except (DataError, IntegrityError, ProgrammingError):
-            self.has_project_failed = True
+        except DatabaseFailure as error:
+            self.has_project_failed = not may_pass(error)
             raise
 
     def begin_others_again(self, alias: str) -> None:

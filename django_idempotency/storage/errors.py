@@ -14,9 +14,10 @@ def error_class(error: BaseException) -> str:
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections
-    1044: "08004",  # access to the database is denied
-    1045: "08004",  # access to the server is denied
+    1045: "08004",  # access denied
     1053: "57P01",  # the server is shut down
+    1129: "08004",  # the host is blocked
+    1130: "08004",  # the host is not allowed
     1142: "42501",  # a right on the table is missing
     1143: "42501",
     1146: "42P01",  # the table is missing
@@ -26,9 +27,13 @@ _STATES = {
     1226: "08004",  # another limit of this user
     1290: "25006",  # the server is read-only
     1317: "57014",
+    1698: "08004",  # access denied, without a password
     1792: "25006",
+    1820: "08004",  # the password has expired
+    1862: "08004",
     1927: "57P01",  # the session was killed
     1969: "57014",  # max_statement_time
+    4150: "08004",  # too many wrong passwords
     4151: "08004",  # the account is locked
 }
 """The numbers of MariaDB's errors, and the SQLSTATE that PostgreSQL gives the same error."""
@@ -41,7 +46,11 @@ def sqlstate(error: BaseException) -> str | None:
     if isinstance(number, int):
         # The driver has 0 for a closed connection, and from 2000 to 2999 for one that has failed.
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
-    return getattr(cause or error, "sqlstate", None)  # Django does not wrap the errors of psycopg's copy().
+    original = cause or error  # Django does not wrap the errors of psycopg's copy().
+    state: str | None = getattr(original, "sqlstate", None)
+    # Pgpool-II ends a session with an "internal error" if it has lost its server.
+    is_fatal = state == "XX000" and getattr(getattr(original, "diag", None), "severity", None) == "FATAL"
+    return "08006" if is_fatal else state
 
 
 JUST_MOVING = "40001"
@@ -65,6 +74,11 @@ def transient_cause(error: BaseException) -> str | None:
     return _TRANSIENT.get(sqlstate(error) or "")
 
 
+def may_pass(error: BaseException) -> bool:
+    """Return ``True`` for a transient error, a read-only server and a busy SQLite, ``False`` otherwise."""
+    return transient_cause(error) is not None or sqlstate(error) == "25006" or f"{error}".endswith("is locked")
+
+
 def keeps_session(error: BaseException) -> bool:
     """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
     return sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
@@ -72,12 +86,12 @@ def keeps_session(error: BaseException) -> bool:
 
 def is_out_of_reach(error: BaseException) -> bool:
     """Return ``True`` if no session could be had, or if it has ended, ``False`` otherwise."""
-    state = sqlstate(error)
     if isinstance(error, InterfaceError):  # PyMySQL raises it for each statement after the first that has failed.
-        return state == "08006"
+        return sqlstate(error) == "08006"
     # psycopg raises an InternalError if PgBouncer adds an error of its own to that of the server.
     if not isinstance(error, OperationalError | InternalError):
         return False
+    state = sqlstate(error)
     # The errors of SQLite have none.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
     return is_lost(state) and has_state

@@ -246,12 +246,12 @@ def test_the_checks_notice_a_server_that_takes_no_writes_and_a_right_that_is_mis
     assert [fault.id for fault in faults] == ["django_idempotency.E033", "django_idempotency.E035"]
 
 
-@pytest.mark.parametrize("options", ["", "ACCOUNT LOCK"], ids=["without rights", "locked"])
+@pytest.mark.parametrize("options", ["PASSWORD EXPIRE", "ACCOUNT LOCK"])
 def test_a_server_that_refuses_the_account_is_out_of_reach(backend, options):
     """So a request gets 503, and a task is retried, as on PostgreSQL."""
     lab = backend.laboratory
     owner, role = lab.session(), lab.database
-    lab.do(f"CREATE USER {role} {options}", alias=owner)
+    lab.do(f"CREATE USER {role} {options}", f"GRANT ALL ON {role}.* TO {role}", alias=owner)
     try:
         with pytest.raises(OperationalError) as refused:
             lab.do("SELECT 1", alias=lab.session(USER=role, PASSWORD=""))

@@ -462,7 +462,7 @@ def test_an_error_of_the_project_during_a_leased_claim_is_no_outage(site, in_ato
     """The client would retry a 503 in vain, and the log would advise to migrate the table of keys."""
 
     def fail(*args):
-        raise IntegrityError("of the project")
+        raise OperationalError("of the project")  # as MariaDB and SQLite do for a missing column
 
     in_atomic_requests()
     members = {"check_permissions": lambda *_: transaction.on_commit(fail)} if hook == "on_commit" else {hook: fail}

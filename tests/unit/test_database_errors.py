@@ -1,0 +1,30 @@
+"""Which errors mean that a session has ended."""
+
+from __future__ import annotations
+
+from django.db import InternalError
+from psycopg.errors import InternalError_
+from psycopg.pq import DiagnosticField
+
+from django_idempotency.storage.errors import is_out_of_reach
+
+
+def caused(error, cause):
+    error.__cause__ = cause
+    return error
+
+
+def test_an_internal_error_ends_the_session_if_it_is_fatal_as_that_of_pgpool():
+    fatal, other = (InternalError_(info={DiagnosticField.SEVERITY: each}) for each in (b"FATAL", b"ERROR"))
+    assert is_out_of_reach(caused(InternalError(), fatal))
+    assert not is_out_of_reach(caused(InternalError(), other))
+
+
+def test_an_error_of_the_project_is_not_inspected():
+    """That of an SDK may look up each unknown attribute in a response, and fail."""
+
+    class OfSdk(Exception):
+        def __getattr__(self, name):
+            raise KeyError(name)
+
+    assert not is_out_of_reach(caused(ValueError(), OfSdk()))
