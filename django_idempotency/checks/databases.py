@@ -21,7 +21,7 @@ from ..storage.errors import error_class, sqlstate
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transactions import time_limit
-from .health import health
+from .health import health, is_migrating
 from .ids import found
 from .terms import Terms, alias_of, isolation
 
@@ -69,7 +69,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
         yield found("E002", f"Keys cannot be kept on {alias!r}: {reason}.", "Use PostgreSQL or MariaDB.")
         return
     if pending := _pending(connection):
-        if sys.argv[1:2] == ["migrate"]:
+        if is_migrating():
             return  # The checks run first. The migrations follow.
         yield found(
             "W031",
@@ -83,7 +83,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
     yield from faults
     can_be_read = not any(str(fault.id).endswith(("E032", "E035")) for fault in faults)
     # Where tests are to run, nobody sweeps.
-    if can_be_read and sys.argv[1:2] not in (["migrate"], ["test"]):
+    if can_be_read and not is_migrating() and sys.argv[1:2] != ["test"]:
         if connection.vendor == "postgresql":
             inspection.lock_like_a_claim(connection)
         yield from health(connection)
@@ -153,7 +153,7 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
 
 
 def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
-    if sys.argv[1:2] == ["migrate"]:
+    if is_migrating():
         return  # It is the remedy.
     yield found(
         "E032",

@@ -85,9 +85,14 @@ def weighed(message: CheckMessage) -> CheckMessage:
     """
     if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
-    if sys.argv[1:2] == ["migrate"] and short_id(message) in HEALTH:
+    if is_migrating() and short_id(message) in HEALTH:
         return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     return message
+
+
+def is_migrating() -> bool:
+    """Return ``True`` under ``migrate``, or a command in its place such as ``migrate_schemas``, ``False`` otherwise."""
+    return "".join(sys.argv[1:2]).startswith("migrate")
 
 
 def _sweeper(alias: str) -> Iterator[CheckMessage]:

@@ -1350,9 +1350,10 @@ class TestDatabases:
         assert "INSERT on idempotency_key_in_flight" in text(messages)
 
     @pytest.mark.full
-    def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch):
+    @pytest.mark.parametrize("command", ["migrate", "migrate_schemas"])
+    def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch, command):
         """Many containers run it when they start, and most of their requests have no key."""
-        monkeypatch.setattr(sys, "argv", ["manage.py", "migrate"])
+        monkeypatch.setattr(sys, "argv", ["manage.py", command])
         role()
         assert [(each.id, each.is_serious()) for each in of_database()] == [("django_idempotency.E035", False)]
 
