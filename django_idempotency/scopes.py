@@ -5,16 +5,19 @@ from __future__ import annotations
 import logging
 import re
 import sys
+from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache
 from hashlib import sha256
+from inspect import ismethod
 from typing import Any
 from uuid import UUID
 
 from django.conf import settings
 from django.core.exceptions import ValidationError
-from django.db import connection, connections, router
+from django.db import DEFAULT_DB_ALIAS, connections, router
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Model
 from django.utils.encoding import force_str
 from django.utils.module_loading import import_string
@@ -34,15 +37,21 @@ def have_tenants_schemas() -> bool:
     """Return ``True`` if each tenant of the project has a schema. Then rows of two tenants can have the same id."""
     # The apps too, because the engine may be a subclass in the project.
     used = [*(database["ENGINE"] for database in connections.settings.values()), *settings.INSTALLED_APPS]
-    packages = {name.partition(".")[0] for name in used}
+    packages = {getattr(each, "name", each).partition(".")[0] for each in used}  # An app may be an AppConfig.
     return bool(packages & _SCHEMA_PACKAGES or getattr(settings, "TENANT_MODEL", None))
+
+
+def connection_of_tenants() -> BaseDatabaseWrapper:
+    """Return the connection on which django-tenants or django-pgschemas chooses the schema."""
+    alias = getattr(settings, "TENANT_DB_ALIAS", None) or getattr(settings, "PGSCHEMAS_TENANT_DB_ALIAS", None)
+    return connections[alias or DEFAULT_DB_ALIAS]
 
 
 def schema_of_tenant() -> str | None:
     """Return the schema that django-tenants or django-pgschemas has chosen, or None."""
     pgschemas = sys.modules.get("django_pgschemas.schema")
-    name = pgschemas.get_current_schema().schema_name if pgschemas else getattr(connection, "schema_name", None)
-    return name or None
+    chosen = pgschemas.get_current_schema() if pgschemas else connection_of_tenants()
+    return getattr(chosen, "schema_name", None) or None
 
 
 def written_to(model: type[Model]) -> str | None:
@@ -66,7 +75,7 @@ def name_user(user: Any) -> str | None:
         pk = _read_id(user, "id")
     if str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk):
         return None
-    if callable(pk) or " at 0x" in str(pk):  # Its text has an address in memory, which the next user may get.
+    if ismethod(pk) or " at 0x" in str(pk):  # Its text has an address in memory, which the next user may get.
         return None
     if not isinstance(user, Model):
         cls = user.__class__  # not type(): request.user is a lazy object
@@ -142,7 +151,7 @@ def caller_of(request: Any) -> str | None:
 
 def _is_renewed(credential: Any) -> bool:
     """Return ``True`` for a session, a JSON Web Token and none at all, which only say who the user is now."""
-    if isinstance(credential, str | bytes) and _WEB_TOKEN.fullmatch(force_str(credential, "latin-1")):
+    if isinstance(credential, str | bytes) and _is_web_token(force_str(credential, "latin-1")):
         return True
     if isinstance(credential, Mapping) and credential:  # It may describe an API key instead.
         return any(claim in credential for claim in ("sub", "exp", "iat", "jti"))
@@ -152,8 +161,16 @@ def _is_renewed(credential: Any) -> bool:
 
 _OF_RENEWED = ("session_key", "payload", "claims")
 
-# RFC 7515 and 7516: a JSON object begins with "ey" or "ew". Some issuers pad it, and some projects keep "Bearer".
-_WEB_TOKEN = re.compile(r"(\w+ )?e[wy][\w=-]+(\.[\w=-]*){2,4}")
+# Some issuers pad the parts, and some projects keep "Bearer".
+_WEB_TOKEN = re.compile(r"(\w+ )?(?P<header>[\w=-]+)(\.[\w=-]*){2,4}")
+
+
+def _is_web_token(text: str) -> bool:
+    """Return ``True`` if the header names an algorithm (RFC 7515), ``False`` otherwise. API keys can have dots too."""
+    with suppress(ValueError):
+        if found := _WEB_TOKEN.fullmatch(text):
+            return b'"alg"' in urlsafe_b64decode(f"{found['header']}==")
+    return False
 
 
 @cache

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.contrib import admin
 from django.contrib.auth import get_user_model
 from django.core.exceptions import PermissionDenied
-from django.db import Error as DatabaseFailure, connection, transaction
+from django.db import Error as DatabaseFailure, transaction
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -17,7 +17,7 @@ from django.utils.http import urlencode
 from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN
-from ..scopes import have_tenants_schemas
+from ..scopes import connection_of_tenants, have_tenants_schemas
 from ..storage.errors import is_out_of_reach, sqlstate
 from ..storage.schema import is_missing
 
@@ -122,6 +122,7 @@ def is_unreadable(error: DatabaseFailure) -> bool:
 
 
 def _is_in_schema_of_tenant() -> bool:
+    connection = connection_of_tenants()
     if connection.vendor != "postgresql" or not have_tenants_schemas():
         return False
     with connection.cursor() as cursor:

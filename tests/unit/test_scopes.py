@@ -107,6 +107,12 @@ def test_pgschemas_is_known_by_its_app_if_the_project_has_an_engine_of_its_own(m
     assert scopes.have_tenants_schemas()
 
 
+def test_django_tenants_may_choose_the_schema_on_another_database(settings, monkeypatch):
+    settings.TENANT_DB_ALIAS = "saas"
+    monkeypatch.setattr(scopes, "connections", {"saas": SimpleNamespace(schema_name="acme")})
+    assert schema_of_tenant() == "acme"
+
+
 def test_users_that_are_no_models_are_told_apart_by_their_class():
     users = [token_user("abc"), token_user("abc", "partners.tokens")]
     assert [by_user(request(user)) for user in users] == ["shop.tokens.TokenUser:abc", "partners.tokens.TokenUser:abc"]
@@ -134,6 +140,7 @@ def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
         token_user((1, None)),
         token_user({}),
         token_user(object()),
+        token_user(User().get_username),
         Member(),
     ],
 )
@@ -196,9 +203,15 @@ def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
     assert "by_credential" in record.message
 
 
-@each("token", ["eyJhbGc=.eyJzdWI=.c2ln", "Bearer eyJhbGc.eyJzdWI.c2ln", "ewogICJhbGc.eyJzdWI.c2ln"])
+@each("token", ["eyJhbGciOjF9=.eyJzdWI=.c2ln", "Bearer eyJhbGciOjF9.eyJzdWI.c2ln", "ewoiYWxnIjoxfQ.eyJzdWI.c2ln"])
 def test_a_web_token_in_an_unusual_form_is_no_api_key(token):
     assert by_credential(request(User(pk=7), token)) == "auth.user:7"
+
+
+@each("key", ["ewallet.live.s3cr3t", "eyJpZCI6N30.ZxQ.c2ln"])
+def test_an_api_key_with_dots_is_no_web_token(key):
+    """The second one is signed by itsdangerous."""
+    assert by_credential(request(User(pk=7), key)).startswith("auth.user:7/key:")
 
 
 def test_staff_see_only_the_beginning_of_both_parts_of_a_scope():
