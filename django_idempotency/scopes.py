@@ -41,17 +41,18 @@ def have_tenants_schemas() -> bool:
     return bool(packages & _SCHEMA_PACKAGES or getattr(settings, "TENANT_MODEL", None))
 
 
-def connection_of_tenants() -> BaseDatabaseWrapper:
-    """Return the connection on which django-tenants or django-pgschemas chooses the schema."""
+def connections_of_tenants() -> list[BaseDatabaseWrapper]:
+    """Return the connections on which django-tenants or django-pgschemas may have chosen a schema."""
     alias = getattr(settings, "TENANT_DB_ALIAS", None) or getattr(settings, "PGSCHEMAS_TENANT_DB_ALIAS", None)
-    return connections[alias or DEFAULT_DB_ALIAS]
+    # schema_context() of django-tenants follows the setting. Its middleware does not.
+    return [connections[each] for each in connections if each in (DEFAULT_DB_ALIAS, alias)]
 
 
 def schema_of_tenant() -> str | None:
-    """Return the schema that django-tenants or django-pgschemas has chosen, or None."""
+    """Return the schema that django-tenants or django-pgschemas has chosen on each connection, or None."""
     pgschemas = sys.modules.get("django_pgschemas.schema")
-    chosen = pgschemas.get_current_schema() if pgschemas else connection_of_tenants()
-    return getattr(chosen, "schema_name", None) or None
+    chosen = [pgschemas.get_current_schema()] if pgschemas else connections_of_tenants()
+    return " ".join(filter(None, (getattr(each, "schema_name", None) for each in chosen))) or None
 
 
 def written_to(model: type[Model]) -> str | None:
@@ -169,7 +170,8 @@ def _is_web_token(text: str) -> bool:
     """Return ``True`` if the header names an algorithm (RFC 7515), ``False`` otherwise. API keys can have dots too."""
     with suppress(ValueError):
         if found := _WEB_TOKEN.fullmatch(text):
-            return b'"alg"' in urlsafe_b64decode(f"{found['header']}==")
+            header = urlsafe_b64decode(f"{found['header']}==")
+            return header.lstrip().startswith(b"{") and b'"alg"' in header
     return False
 
 

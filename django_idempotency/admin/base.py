@@ -9,6 +9,7 @@ from django.contrib import admin
 from django.contrib.auth import get_user_model
 from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
@@ -17,7 +18,7 @@ from django.utils.http import urlencode
 from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN
-from ..scopes import connection_of_tenants, have_tenants_schemas
+from ..scopes import connections_of_tenants, have_tenants_schemas
 from ..storage.errors import is_out_of_reach, sqlstate
 from ..storage.schema import is_missing
 
@@ -122,9 +123,13 @@ def is_unreadable(error: DatabaseFailure) -> bool:
 
 
 def _is_in_schema_of_tenant() -> bool:
-    connection = connection_of_tenants()
-    if connection.vendor != "postgresql" or not have_tenants_schemas():
+    if not have_tenants_schemas():
         return False
+    public = getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+    return any(_read_schema(each) != public for each in connections_of_tenants() if each.vendor == "postgresql")
+
+
+def _read_schema(connection: BaseDatabaseWrapper) -> Any:
     with connection.cursor() as cursor:
         cursor.execute("SELECT current_schema()")
-        return bool(cursor.fetchone()[0] != getattr(settings, "PUBLIC_SCHEMA_NAME", "public"))
+        return cursor.fetchone()[0]

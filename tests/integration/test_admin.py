@@ -228,6 +228,8 @@ class TestReadOnly:
         with connection.cursor() as cursor:
             cursor.execute("CREATE SCHEMA acme; SET LOCAL search_path TO acme, public")
         assert superuser.get(detail(key)).status_code == 403
+        settings.TENANT_DB_ALIAS = "direct"  # The middleware of django-tenants ignores it.
+        assert superuser.get(detail(key)).status_code == 403
 
 
 @pytest.mark.full

@@ -107,10 +107,13 @@ def test_pgschemas_is_known_by_its_app_if_the_project_has_an_engine_of_its_own(m
     assert scopes.have_tenants_schemas()
 
 
-def test_django_tenants_may_choose_the_schema_on_another_database(settings, monkeypatch):
+@each("chosen_on", ["default", "saas"])
+def test_django_tenants_may_choose_the_schema_on_either_database(settings, monkeypatch, chosen_on):
     settings.TENANT_DB_ALIAS = "saas"
-    monkeypatch.setattr(scopes, "connections", {"saas": SimpleNamespace(schema_name="acme")})
-    assert schema_of_tenant() == "acme"
+    connections = {alias: SimpleNamespace(schema_name="public") for alias in ("default", "saas")}
+    connections[chosen_on].schema_name = "acme"
+    monkeypatch.setattr(scopes, "connections", connections)
+    assert "acme" in schema_of_tenant()
 
 
 def test_users_that_are_no_models_are_told_apart_by_their_class():
@@ -208,7 +211,7 @@ def test_a_web_token_in_an_unusual_form_is_no_api_key(token):
     assert by_credential(request(User(pk=7), token)) == "auth.user:7"
 
 
-@each("key", ["ewallet.live.s3cr3t", "eyJpZCI6N30.ZxQ.c2ln"])
+@each("key", ["ewallet.live.s3cr3t", "eyJpZCI6N30.ZxQ.c2ln", "sk_live_eyJhbGciOjF9.eyJzdWI.c2ln"])
 def test_an_api_key_with_dots_is_no_web_token(key):
     """The second one is signed by itsdangerous."""
     assert by_credential(request(User(pk=7), key)).startswith("auth.user:7/key:")
