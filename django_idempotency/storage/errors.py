@@ -48,9 +48,14 @@ def sqlstate(error: BaseException) -> str | None:
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
     original = cause or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
-    # Pgpool-II ends a session with an "internal error" if it has lost its server.
-    is_fatal = state == "XX000" and getattr(getattr(original, "diag", None), "severity", None) == "FATAL"
-    return "08006" if is_fatal else state
+    return "08006" if state in ("XX000", "57000") and _ends_session(original) else state
+
+
+def _ends_session(error: BaseException) -> bool:
+    """Return ``True`` if Pgpool-II has lost its server, or has closed an idle session, ``False`` otherwise."""
+    diagnosis = getattr(error, "diag", None)  # The errors of asyncpg have none.
+    # If its connection to the server was reset, Pgpool-II calls that an ERROR, and ends the session all the same.
+    return diagnosis is not None and (diagnosis.severity == "FATAL" or "pool_" in (diagnosis.source_file or ""))
 
 
 JUST_MOVING = "40001"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from django.db import InternalError
-from psycopg.errors import InternalError_
+from django.db import InternalError, OperationalError
+from psycopg.errors import InternalError_, OperatorIntervention
 from psycopg.pq import DiagnosticField
 
 from django_idempotency.storage.errors import is_out_of_reach
@@ -18,6 +18,15 @@ def test_an_internal_error_ends_the_session_if_it_is_fatal_as_that_of_pgpool():
     fatal, other = (InternalError_(info={DiagnosticField.SEVERITY: each}) for each in (b"FATAL", b"ERROR"))
     assert is_out_of_reach(caused(InternalError(), fatal))
     assert not is_out_of_reach(caused(InternalError(), other))
+
+
+def test_pgpool_ends_a_session_that_is_idle_and_one_whose_server_has_reset_the_connection():
+    idle = OperatorIntervention(
+        info={DiagnosticField.SEVERITY: b"ERROR", DiagnosticField.SOURCE_FILE: b"pool_process_query.c"}
+    )
+    reset = InternalError_(info={DiagnosticField.SEVERITY: b"ERROR", DiagnosticField.SOURCE_FILE: b"pool_stream.c"})
+    assert is_out_of_reach(caused(OperationalError(), idle))
+    assert is_out_of_reach(caused(InternalError(), reset))
 
 
 def test_an_error_of_the_project_is_not_inspected():
