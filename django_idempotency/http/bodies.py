@@ -12,6 +12,7 @@ import json
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from gzip import GzipFile
 from math import inf
@@ -25,6 +26,7 @@ from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUpload
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
+from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_str
 from django.utils.functional import cached_property
 
@@ -294,7 +296,9 @@ def read_body(request: HttpRequest) -> Body:
 def _find_raw(request: Any) -> bytes | None:
     """Return ``request.body`` if it has been read. A middleware may have replaced it, for example to decrypt it."""
     raw: Any = getattr(request, "_body", None)
-    has_stream = not getattr(request, "_read_started", False) or _is_file(getattr(request, "_stream", None))
+    stream = getattr(request, "_stream", None)
+    is_kept = _is_file(stream) and not isinstance(stream, io.BytesIO)  # A BytesIO is what request.body has left.
+    has_stream = is_kept or not getattr(request, "_read_started", False)
     if not raw and _read_length(request) and has_stream:
         return None  # Some put nothing there if the body is too large. The REST framework still reads the stream.
     return raw.encode() if isinstance(raw, str) else raw
@@ -347,8 +351,9 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
     if _is_multipart(request):
         body = _parse_multipart(request, file, size, media_type) if size else None
         if body is None and _has_form(request):
-            # The view gets the form that was parsed before something replaced its bytes, such as by a summary.
-            body = _read_parsed_form(request)
+            # Code in front has replaced the bytes, or has added fields. The view may read either, so both are compared.
+            form = _read_parsed_form(request)
+            body = replace(form, media_type=(*form.media_type, ("Content-Digest", digest_stream(file))))
     elif 0 < size <= _LARGEST_FORM and "charset" not in dict(media_type):  # the parsers here assume UTF-8
         body = _parse_small(request.content_type or "", file.read(), media_type)
     if body is None and not size:
@@ -430,7 +435,7 @@ class _HashingUploadHandler(FileUploadHandler):
         self.files.append(FileDigest(self.field_name, self.file_name or "", media_type, self._sha256.hexdigest()))
 
 
-def _read_parsed_form(request: HttpRequest) -> Body:
+def _read_parsed_form(request: HttpRequest) -> MultipartBody:
     """Return a form whose stream is consumed, from ``request.POST`` and ``request.FILES``.
 
     Django's protection against CSRF reads each form before a plain view does.
@@ -476,7 +481,9 @@ def _is_multipart(request: HttpRequest) -> bool:
 
 def _has_form(request: HttpRequest) -> bool:
     """Return ``True`` if fields or files have been parsed already, ``False`` otherwise."""
-    return bool(vars(request).get("_post") or vars(request).get("_files"))
+    parsed = (vars(request).get(name) for name in ("_post", "_files"))
+    # The REST framework keeps a raw upload in a plain dictionary.
+    return any(each and isinstance(each, MultiValueDict) for each in parsed)
 
 
 def _is_empty_form(request: HttpRequest, size: int) -> bool:

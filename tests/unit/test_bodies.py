@@ -16,6 +16,8 @@ from django.core.files.uploadhandler import FileUploadHandler
 from django.core.handlers.wsgi import LimitedStream
 from django.http import RawPostDataException
 from django.test import AsyncRequestFactory, RequestFactory
+from rest_framework.parsers import FileUploadParser
+from rest_framework.request import Request
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.errors import MalformedBody
@@ -198,6 +200,32 @@ def test_a_stream_counts_although_middleware_has_put_nothing_in_the_place_of_the
     request._body = b""
     assert print_of(request) == print_of(post(b'{"a": 1}'))
     assert request.read() == b'{"a": 1}'
+
+
+def test_a_body_stays_empty_if_middleware_has_read_it_and_unpacked_nothing():
+    request = post(gzip.compress(b""))
+    request._body = gzip.decompress(request.body)
+    assert read_body(request) == EmptyBody()
+
+
+def test_bytes_that_are_no_form_count_although_middleware_has_added_a_field():
+    one, other = (post(content, "multipart/form-data", "PATCH") for content in (b"one file", b"another file"))
+    for request in (one, other):
+        request.POST = request.POST.copy()
+        request.POST["tenant"] = "acme"
+    assert print_of(one) != print_of(other)
+
+
+def test_a_raw_upload_that_calls_itself_a_form_counts_after_it_was_parsed():
+    """Session authentication parses it first, for its protection against CSRF."""
+    one, other = (
+        post(content, "multipart/form-data", HTTP_CONTENT_DISPOSITION="attachment; filename=a.png")
+        for content in (b"one file", b"another file")
+    )
+    for request in (one, other):
+        keep_readable(request)
+        assert Request(request, parsers=[FileUploadParser()]).FILES
+    assert print_of(one) != print_of(other)
 
 
 def test_a_copy_of_the_request_may_read_the_body_first():
