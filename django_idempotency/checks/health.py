@@ -91,8 +91,8 @@ def weighed(message: CheckMessage) -> CheckMessage:
 
 
 def is_migrating() -> bool:
-    """Return ``True`` under ``migrate``, or a command in its place such as ``migrate_schemas``, ``False`` otherwise."""
-    return "".join(sys.argv[1:2]).startswith("migrate")
+    """Return ``True`` under ``migrate``, or a command that another package puts in its place, ``False`` otherwise."""
+    return "".join(sys.argv[1:2]) in ("migrate", "migrate_schemas", "migrateschema", "safemigrate")
 
 
 def _sweeper(alias: str) -> Iterator[CheckMessage]:
