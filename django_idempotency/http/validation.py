@@ -47,6 +47,7 @@ ACCESS_CONTROL = frozenset(
         "two_factor.views.mixins",
         "wagtail.admin.auth",
         "wagtail.admin.views.generic.permissions",
+        "wagtail.api.v3.permissions",
     }
 )
 """Modules whose classes and decorators check access. They are not imported, because some define models."""
