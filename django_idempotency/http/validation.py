@@ -110,13 +110,19 @@ def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str 
     if isinstance(layer, FunctionType) and (found := _find_module(layer)):
         return found  # It is a decorator around as_view(), and has only copied the attribute with the class.
     inner = _bases_after(layer) if isinstance(layer, MethodType) else cls.__mro__
-    if isinstance(layer, MethodType) and layer.__name__ != "dispatch":
+    if isinstance(layer, MethodType) and (name := _find_name(layer)) != "dispatch":
         # dispatch, which runs before the other methods of the view, checks access. So may a method that this one calls.
-        called = find_inherited(inner, layer.__name__) if mentions(layer, "super") else ()
+        called = find_inherited(inner, name) if mentions(layer, "super") else ()
         return find_access_decorator(*called)
     decorated = [vars(base).get("dispatch") for base in inner]
     handlers = [handler for method in methods for handler in find_inherited(cls.__mro__, method.lower())]
     return _find_base(inner) or find_access_decorator(*decorated, *handlers)
+
+
+def _find_name(method: MethodType) -> str:
+    """Return the name that a method has in its class. A decorator without ``functools.wraps`` gives it another one."""
+    names = (layer.__name__ for layer in layers_of(method) if type(layer) in (MethodType, FunctionType))
+    return next((name for name in names if hasattr(type(method.__self__), name)), method.__name__)
 
 
 def _bases_after(method: MethodType) -> tuple[type, ...]:
@@ -124,10 +130,10 @@ def _bases_after(method: MethodType) -> tuple[type, ...]:
 
     Those before it, such as a subclass, may check access: their method runs on a replay too.
     """
-    classes = type(method.__self__).__mro__
+    classes, name = type(method.__self__).__mro__, _find_name(method)
     for position, cls in enumerate(classes, start=1):
-        layers = [*layers_of(vars(cls).get(method.__name__))]
-        inherited = (getattr(base, method.__name__, None) for base in cls.__bases__)
+        layers = [*layers_of(vars(cls).get(name))]
+        inherited = (getattr(base, name, None) for base in cls.__bases__)
         if any(own_attribute(each, "idempotency_policy") and each in layers for each in inherited):
             continue  # A decorator of this subclass is around the protection of its base.
         # Not "is": monitoring, such as Datadog's, puts proxies in the place of methods.

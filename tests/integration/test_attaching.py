@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import wraps
 
 import pytest
+from django.contrib.auth.mixins import PermissionRequiredMixin
 from django.http import JsonResponse
 from django.urls import path
 from django.utils.decorators import method_decorator
@@ -138,3 +139,14 @@ def test_idempotent_keeps_the_policy_that_a_class_without_the_mixin_has():
     base = type("AccountView", (APIView,), {"idempotency_policy": IdempotencyPolicy(required=False)})
     policy = idempotent(endpoint="pay")(base.as_view()).cls.idempotency_policy
     assert (policy.required, policy.endpoint) == (False, "pay")
+
+
+def test_a_guard_is_found_behind_a_dispatch_whose_decorator_has_changed_its_name(rf):
+    @method_decorator(idempotent_view, name="dispatch")
+    class Pay(PermissionRequiredMixin, View):
+        @bare
+        def dispatch(self, request):
+            return super().dispatch(request)
+
+    with pytest.raises(TypeError, match="PermissionRequiredMixin checks access"):
+        Pay.as_view()(rf.post("/"))
