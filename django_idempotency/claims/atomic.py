@@ -155,6 +155,8 @@ class TransactionalClaim(Claim):
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
+        if type(error).__module__.startswith("pydantic"):
+            self._require_session()  # It keeps only the text of an error that comes while it reads a relation.
         if error is None or not (is_of_driver or isinstance(error, DatabaseFailure)):
             return
         if self._trouble.closed_connection:

@@ -42,6 +42,9 @@ class PhasedClaim(CommittedClaim):
     unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
+    outage: Exception | None = None
+    """The error of a step whose session has ended. The view may have made a 400 of it, which clients do not retry."""
+
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
 
@@ -135,8 +138,8 @@ class PhasedClaim(CommittedClaim):
         if record is None:
             logger.info("%s is released.", self.row.id)
             self.ended = RequestOutcome.RELEASED
-            if isinstance(error, DatabaseFailure):
-                self.refuse_if_transient(error)
+            if isinstance(failure := self.outage or error, DatabaseFailure):
+                self.refuse_if_transient(failure)
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)

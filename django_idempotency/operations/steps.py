@@ -28,6 +28,7 @@ from ..core.operations import Definition, may_send_again
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import Record, State
 from ..failpoints import hit_failpoint
+from ..storage.errors import is_out_of_reach
 from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit, within_test_case
 from .answers import (
     Answer,
@@ -276,6 +277,8 @@ class Op:
                 require_commit(connection)
         except Exception as error:
             if not self._is_committed(error, is_recorded):
+                if is_out_of_reach(error):
+                    self._claim.outage = error
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self._claim.row.id)
             run_dropped_hooks(hooks)

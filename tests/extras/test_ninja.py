@@ -94,6 +94,26 @@ def test_a_session_that_ends_after_the_commit_does_not_replace_the_response(site
     assert (site.send(to="/api/pay").status_code, rows()) == (200, 1)
 
 
+@postgres_only
+def test_a_session_that_ends_while_the_schema_reads_the_response_is_an_outage(site):
+    api, publish = add_api(site)
+
+    class Receipt(Schema):
+        total: int
+
+        @staticmethod
+        def resolve_total(transfer):
+            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+    @api.post("/pay", response=Receipt)
+    @idempotent(endpoint="pay")
+    def pay(request):
+        return effect()
+
+    publish()
+    assert (site.send(to="/api/pay").status_code, rows()) == (503, 0)
+
+
 def test_a_request_without_a_key_has_the_transaction_of_atomic_requests(site, in_atomic_requests):
     in_atomic_requests()
     api, publish = add_api(site)

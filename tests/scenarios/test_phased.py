@@ -29,6 +29,7 @@ from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import api_exception, raises
+from .test_transactions import END_SESSION
 from .ways import Reply, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -653,6 +654,24 @@ def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pa
     assert (first.status_code, first.json()["amount"]) == (201, 1)
 
 
+@pytest.mark.full
+@pytest.mark.skipif("connections['default'].vendor == 'sqlite'", reason="SQLite has no sessions")
+def test_a_view_cannot_make_a_final_refusal_of_a_session_that_ends_in_the_first_phase(site):
+    connection = connections["default"]
+
+    @operation("scenarios.interrupted")
+    def pay(op):
+        op.phase("reserve", lambda: connection.cursor().execute(END_SESSION[connection.vendor]))
+
+    def handler(call):
+        with pytest.raises(OperationalError):
+            pay()
+        return Reply(400)
+
+    put_up(site, viewset, handler)
+    assert (site.send().status_code, IdempotencyKey.objects.count()) == (503, 0)
+
+
 def test_a_client_whose_retry_does_not_reach_the_operation_leaves_time_to_a_sweeper(site, pay, outside):
     """As if the view looked for an open order, which the first phase has closed."""
     outside.answers.append(TimeoutError())
@@ -673,9 +692,8 @@ def test_a_sweeper_connects_again_to_another_database_that_an_operation_reads(si
     put_up(site, function, three_lines(payment(outside, resolver=look_up)))
     assert [site.send(key).status_code for key in ("one", "two")] == [503, 503]
     lapse()
-    end = {"postgresql": "SELECT pg_terminate_backend(pg_backend_pid())", "mysql": "KILL CONNECTION_ID()"}
     with pytest.raises(OperationalError), connections[other].cursor() as cursor:
-        cursor.execute(end[connections[other].vendor])
+        cursor.execute(END_SESSION[connections[other].vendor])
     connections[other].errors_occurred = False  # After an idle time-out, Django knows nothing of it.
     swept = [each.outcome for each in sweeping.sweep("default", limit=2)]
     assert swept == [SweepOutcome.POSTPONED, SweepOutcome.FINISHED]
