@@ -298,8 +298,7 @@ def _fields(fields: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonV
 
 def _shorten(value: str) -> JsonValue:
     """Return a short text as it is, and a long one as its digest: JSON could make it six times as large."""
-    is_long = isinstance(value, str) and len(value) > _CHUNK  # A view may have put a number into request.POST.
-    return [hashlib.sha256(value.encode(errors="surrogatepass")).hexdigest()] if is_long else value
+    return [hashlib.sha256(value.encode(errors="surrogatepass")).hexdigest()] if len(value) > _CHUNK else value
 
 
 def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:

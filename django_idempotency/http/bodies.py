@@ -388,7 +388,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
         fields, _ = _MultiPartParser(request.META, limited, [hashing], "latin-1").parse()
     except FORM_ERRORS:
         return None
-    if not fields and not hashing.files and (_has_form(request) or not _is_empty_form(request, size)):
+    if not fields and not hashing.files and not _is_only_boundary(request, stream, size):
         return None
     return MultipartBody(_pairs(fields), tuple(hashing.files), media_type)
 
@@ -456,7 +456,9 @@ def _read_parsed_form(request: HttpRequest) -> MultipartBody:
     named = {name for name, value in _pairs(fields) if value}  # A file input that was left empty is a field too.
     sent = ((name, file) for name, file in _pairs(files) if isinstance(file, UploadedFile) or name not in named)
     uploads = tuple(_digest_upload(name, file) for name, file in sent)
-    return MultipartBody(_pairs(fields), uploads, _read_media_type(request))
+    # Code in front may have added a UUID or a row. Two rows can have the same text.
+    texts = tuple((name, str(getattr(value, "pk", value))) for name, value in _pairs(fields))
+    return MultipartBody(texts, uploads, _read_media_type(request))
 
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:
@@ -489,6 +491,13 @@ def _has_form(request: HttpRequest) -> bool:
 def _is_empty_form(request: HttpRequest, size: int) -> bool:
     """Return ``True`` if the body has no room for more than the closing boundary, ``False`` otherwise."""
     return size <= len((request.content_params or {}).get("boundary", "")) + len("\r\n----\r\n")
+
+
+def _is_only_boundary(request: HttpRequest, file: Any, size: int) -> bool:
+    """Return ``True`` for the bytes of an empty form, ``False`` for any others, however few they are."""
+    file.seek(0)
+    boundary = (request.content_params or {}).get("boundary", "")
+    return _is_empty_form(request, size) and file.read().strip() == f"--{boundary}--".encode(errors="replace")
 
 
 def _pairs(fields: Any) -> tuple[tuple[str, Any], ...]:

@@ -8,8 +8,10 @@ import io
 import tracemalloc
 from itertools import product
 from types import SimpleNamespace
+from uuid import UUID
 
 import pytest
+from django.contrib.auth.models import Group
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.base import ContentFile
 from django.core.files.uploadhandler import FileUploadHandler
@@ -214,6 +216,26 @@ def test_bytes_that_are_no_form_count_although_middleware_has_added_a_field():
         request.POST = request.POST.copy()
         request.POST["tenant"] = "acme"
     assert print_of(one) != print_of(other)
+
+
+def test_an_empty_form_may_change_its_boundary_although_middleware_has_added_a_field():
+    one, again = upload(boundary="one"), upload(boundary="again")
+    for request in (one, again):
+        keep_readable(request)
+        request.POST = request.POST.copy()
+        request.POST["tenant"] = "acme"
+    assert print_of(one) == print_of(again)
+
+
+@pytest.mark.parametrize("make", [lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop")], ids=["UUID", "row"])
+def test_a_value_that_middleware_has_put_into_a_form_need_not_be_a_text(make):
+    def print_with(value):
+        request = upload([("amount", "1")])
+        request.POST = request.POST.copy()
+        request.POST["tenant"] = value
+        return print_of(request)
+
+    assert print_with(make(1)) == print_with(make(1)) != print_with(make(2))
 
 
 def test_a_raw_upload_that_calls_itself_a_form_counts_after_it_was_parsed():

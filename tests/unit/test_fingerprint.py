@@ -507,12 +507,6 @@ def test_a_hundred_megabytes_need_no_memory_of_their_own():
     assert peak < 2**20
 
 
-def test_a_number_that_a_view_has_put_into_a_form_is_compared():
-    numbers: list[Any] = [7, 8]
-    one, other = (content(MultipartBody((("shop", number),))) for number in numbers)
-    assert not same(one, other)
-
-
 def test_a_long_field_is_compared_without_six_copies_of_it():
     text = "\x01" * 2**20
     one, other = (content(MultipartBody((("text", text + end),))) for end in "12")
