@@ -92,7 +92,8 @@ def weighed(message: CheckMessage) -> CheckMessage:
 
 def is_migrating() -> bool:
     """Return ``True`` under ``migrate``, or a command that another package puts in its place, ``False`` otherwise."""
-    return "".join(sys.argv[1:2]) in ("migrate", "migrate_schemas", "migrateschema", "safemigrate")
+    command = "".join(sys.argv[1:2])
+    return "migrate" in command and command.isidentifier()  # The module that gunicorn serves has a dot or a colon.
 
 
 def _sweeper(alias: str) -> Iterator[CheckMessage]:

@@ -1350,7 +1350,7 @@ class TestDatabases:
         assert "INSERT on idempotency_key_in_flight" in text(messages)
 
     @pytest.mark.full
-    @pytest.mark.parametrize("command", ["migrate", "migrate_schemas", "safemigrate"])
+    @pytest.mark.parametrize("command", ["migrate", "migrate_with_timeouts", "safemigrate"])
     def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch, command):
         """Many containers run it when they start, and most of their requests have no key."""
         monkeypatch.setattr(sys, "argv", ["manage.py", command])
