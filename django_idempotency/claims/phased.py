@@ -9,7 +9,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
+from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.progress import Progress
@@ -42,8 +42,8 @@ class PhasedClaim(CommittedClaim):
     unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
-    outage: Exception | None = None
-    """The error of a step whose session has ended. The view may have made a 400 of it, which clients do not retry."""
+    has_lost_session = False
+    """Whether the session has ended in a step. The view may have made a 400 of that, which clients do not retry."""
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
@@ -104,6 +104,8 @@ class PhasedClaim(CommittedClaim):
         """
         # If the operation has sealed its response, this does nothing.
         self._abandon(result.exception)
+        if self.sealed is None:
+            self._require_session()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         # Some projects send each refusal with status 200.
         is_success = result.status < 400 and (declared_status(result.exception) or result.status) < 400
@@ -138,8 +140,10 @@ class PhasedClaim(CommittedClaim):
         if record is None:
             logger.info("%s is released.", self.row.id)
             self.ended = RequestOutcome.RELEASED
-            if isinstance(failure := self.outage or error, DatabaseFailure):
-                self.refuse_if_transient(failure)
+            if isinstance(error, DatabaseFailure):
+                self.refuse_if_transient(error)
+            if type(error).__module__.startswith("pydantic"):
+                self._require_session()
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)
@@ -152,6 +156,12 @@ class PhasedClaim(CommittedClaim):
             self.hold(describe(cause), sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=traceback)
             lease_left = 0.0 if end_lease else record.lease_left or 0.0
             raise OutcomeUnknown(retry_after=max(1.0, lease_left + self._time_for_sweeper())) from error
+
+    def _require_session(self) -> None:
+        """:raises TransactionConflict: the session of the database has ended."""
+        if self.has_lost_session:
+            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
+            raise TransactionConflict
 
     def _time_for_sweeper(self) -> float:
         """Return the seconds that the client must leave to a sweeper after the lease.

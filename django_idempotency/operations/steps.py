@@ -134,7 +134,11 @@ class Op:
     def _announce(self, name: str, started: Step | None) -> Step:
         """Record the call before each attempt to send it. An owner that has lost its lease fails here, and sends
         nothing."""
-        now = self._claim.store.now()
+        try:
+            now = self._claim.store.now()
+        except Exception as error:
+            self._claim.has_lost_session |= is_out_of_reach(error)
+            raise
         if started is not None and not may_send_again(self._definition, started, now=now):
             raise MayNotSendAgain(
                 f"the call {name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
@@ -277,8 +281,7 @@ class Op:
                 require_commit(connection)
         except Exception as error:
             if not self._is_committed(error, is_recorded):
-                if is_out_of_reach(error):
-                    self._claim.outage = error
+                self._claim.has_lost_session |= driver not in (None, connection.connection)
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self._claim.row.id)
             run_dropped_hooks(hooks)

@@ -29,7 +29,7 @@ from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import api_exception, raises
-from .test_transactions import END_SESSION
+from .test_transactions import END_SESSION, end_session
 from .ways import Reply, every_framework, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -654,22 +654,47 @@ def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pa
     assert (first.status_code, first.json()["amount"]) == (201, 1)
 
 
+def reserve_in_outage(op):
+    def reserve():
+        end_session()
+        raise ValidationError("It could not be reserved.")
+
+    op.phase("reserve", reserve)
+
+
+def call_in_outage(op):
+    end_session()
+    op.call("authorise", lambda key: None)
+
+
 @pytest.mark.full
 @pytest.mark.skipif("connections['default'].vendor == 'sqlite'", reason="SQLite has no sessions")
-def test_a_view_cannot_make_a_final_refusal_of_a_session_that_ends_in_the_first_phase(site):
-    connection = connections["default"]
-
-    @operation("scenarios.interrupted")
-    def pay(op):
-        op.phase("reserve", lambda: connection.cursor().execute(END_SESSION[connection.vendor]))
+@pytest.mark.parametrize("first_step", [reserve_in_outage, call_in_outage])
+def test_a_view_cannot_make_a_final_refusal_of_a_session_that_ends_in_the_first_step(site, first_step):
+    pay = operation("scenarios.interrupted")(first_step)
 
     def handler(call):
-        with pytest.raises(OperationalError):
+        with pytest.raises((OperationalError, ValidationError)):
             pay()
         return Reply(400)
 
     put_up(site, viewset, handler)
     assert (site.send().status_code, IdempotencyKey.objects.count()) == (503, 0)
+
+
+@pytest.mark.full
+def test_a_view_may_refuse_because_another_database_is_down(site, other):
+    @operation("scenarios.elsewhere")
+    def pay(op):
+        op.phase("look up", lambda: connections[other].cursor().execute(END_SESSION[connections[other].vendor]))
+
+    def handler(call):
+        with pytest.raises(OperationalError):
+            pay()
+        return Reply(424)
+
+    put_up(site, viewset, handler)
+    assert (site.send().status_code, IdempotencyKey.objects.count()) == (424, 0)
 
 
 def test_a_client_whose_retry_does_not_reach_the_operation_leaves_time_to_a_sweeper(site, pay, outside):
