@@ -13,17 +13,21 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import date
+from decimal import Decimal
 from functools import partial
 from gzip import GzipFile
 from math import inf
 from tempfile import SpooledTemporaryFile
 from typing import Any
 from urllib.parse import parse_qsl
+from uuid import UUID
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
+from django.db.models import Model
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.datastructures import MultiValueDict
@@ -456,9 +460,25 @@ def _read_parsed_form(request: HttpRequest) -> MultipartBody:
     named = {name for name, value in _pairs(fields) if value}  # A file input that was left empty is a field too.
     sent = ((name, file) for name, file in _pairs(files) if isinstance(file, UploadedFile) or name not in named)
     uploads = tuple(_digest_upload(name, file) for name, file in sent)
-    # Code in front may have added a UUID or a row. Two rows can have the same text.
-    texts = tuple((name, str(getattr(value, "pk", value))) for name, value in _pairs(fields))
+    texts = tuple((name, _write_field(value)) for name, value in _pairs(fields))
     return MultipartBody(texts, uploads, _read_media_type(request))
+
+
+def _write_field(value: Any) -> str:
+    """Return the text of a field. Code in front of the view may have put an object there, such as the tenant."""
+    return value if isinstance(value, str) else json.dumps(value, default=_identify)
+
+
+def _identify(value: Any) -> str:
+    """:raises ImproperlyConfigured: two such objects can have the same text, as files and unsaved rows do."""
+    if isinstance(value, Model) and value.pk is not None:
+        return str(value.pk)
+    if isinstance(value, UUID | Decimal | date):
+        return str(value)
+    raise ImproperlyConfigured(
+        f"Code in front of the view has put a {type(value).__name__} into the form, which cannot be compared with that "
+        "of a retry. Convert the field in the view instead."
+    )
 
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:
