@@ -24,6 +24,9 @@ from .terms import protections_of, terms_of, views_in_use
 
 TAG = "idempotency"
 
+_HIDE_OTHERS = ("E030", "W031", "E032", "E033", "E035")
+"""After these faults, no others can be found. If they could be silenced, a neglected store would look healthy."""
+
 
 @register(TAG)
 def check_settings(**_: Any) -> list[CheckMessage]:
@@ -87,6 +90,5 @@ def check_databases(databases: Sequence[str] | None = None, **_: Any) -> list[Ch
 
 def find_health_faults(alias: str) -> list[CheckMessage]:
     """Return what ``status`` and the admin report about a database: what can change from one day to the next."""
-    return [
-        fault for fault in check_databases(databases=[alias]) if short_id(fault) in HEALTH and not fault.is_silenced()
-    ]
+    faults = [fault for fault in check_databases(databases=[alias]) if short_id(fault) in HEALTH]
+    return [fault for fault in faults if short_id(fault) in _HIDE_OTHERS or not fault.is_silenced()]

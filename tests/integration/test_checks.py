@@ -50,7 +50,7 @@ from rest_framework.viewsets import GenericViewSet
 import django_idempotency
 from django_idempotency import Decision, FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.admin import IdempotentModelAdmin
-from django_idempotency.checks import check_databases, check_deployment, check_settings, check_views
+from django_idempotency.checks import check_databases, check_deployment, check_settings, check_views, find_health_faults
 from django_idempotency.checks.databases import _cover
 from django_idempotency.checks.health import HEALTH
 from django_idempotency.conf import current
@@ -1348,6 +1348,13 @@ class TestDatabases:
         messages = of_database()
         assert ids(messages) == {"E035"}
         assert "INSERT on idempotency_key_in_flight" in text(messages)
+
+    @pytest.mark.full
+    def test_status_reports_that_even_if_it_is_silenced(self, cursor, role, settings):
+        """It hides all other faults, so the store would look healthy."""
+        settings.SILENCED_SYSTEM_CHECKS = ["django_idempotency.E035"]
+        role()
+        assert ids(find_health_faults("default")) == {"E035"}
 
     @pytest.mark.full
     @pytest.mark.parametrize("command", ["migrate", "migrate_with_timeouts", "safemigrate"])
