@@ -102,7 +102,7 @@ def _build_tenant_reader(tenant: object, key: object, signature: Signature) -> C
     if have_tenants_schemas():
         raise PolicyError(
             f"@once: each tenant has a schema, and two of them can have the same {key!r}. Name the tenant, such as "
-            "tenant=lambda **_: connection.schema_name, with the connection that the function writes to."
+            "tenant=lambda **_: connection.schema_name, with the connection on which the tenant is chosen."
         )
     return lambda _: "everyone"
 
