@@ -472,7 +472,7 @@ def _write_field(value: Any) -> str:
 def _identify(value: Any) -> str:
     """:raises ImproperlyConfigured: two such objects can have the same text, as files and unsaved rows do."""
     if isinstance(value, Model) and value.pk is not None:
-        return str(value.pk)
+        return f"{value.__class__.__name__} {value.pk}"
     if isinstance(value, UUID | Decimal | date):
         return str(value)
     raise ImproperlyConfigured(
