@@ -28,7 +28,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
-from ..storage.errors import error_class, is_in_broken_transaction
+from ..storage.errors import error_class, is_in_broken_transaction, may_hide_outage
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
@@ -155,8 +155,8 @@ class TransactionalClaim(Claim):
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
-        if type(error).__module__.startswith("pydantic"):
-            self._require_session()  # It keeps only the text of an error that comes while it reads a relation.
+        if may_hide_outage(error):
+            self._require_session()
         if error is None or not (is_of_driver or isinstance(error, DatabaseFailure)):
             return
         if self._trouble.closed_connection:

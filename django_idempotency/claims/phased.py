@@ -18,7 +18,7 @@ from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
 from ..failpoints import hit_failpoint
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import error_class
+from ..storage.errors import error_class, may_hide_outage
 from .claim import HandlerResult
 from .leased import CommittedClaim
 
@@ -142,7 +142,7 @@ class PhasedClaim(CommittedClaim):
             self.ended = RequestOutcome.RELEASED
             if isinstance(error, DatabaseFailure):
                 self.refuse_if_transient(error)
-            if type(error).__module__.startswith("pydantic"):
+            if may_hide_outage(error):
                 self._require_session()
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.

@@ -102,6 +102,11 @@ def is_out_of_reach(error: BaseException) -> bool:
     return is_lost(state) and has_state
 
 
+def may_hide_outage(error: BaseException | None) -> bool:
+    """Return ``True`` for an error of pydantic, which keeps only the text of one that comes while it reads a row."""
+    return type(error).__module__.startswith("pydantic")
+
+
 def is_lost(state: str | None) -> bool:
     """Return ``True`` if this is the SQLSTATE of a session that has ended, ``False`` otherwise.
 
