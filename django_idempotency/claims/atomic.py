@@ -20,7 +20,6 @@ from ..core.errors import (
     IdempotencyError,
     OutcomeUnknown,
     StoreUnavailable,
-    TransactionConflict,
     without_arguments,
 )
 from ..core.outcome_rules import Decision
@@ -232,11 +231,9 @@ class TransactionalClaim(Claim):
         self.stop_renewal()
         return response
 
-    def _require_session(self) -> None:
-        """:raises TransactionConflict: the session of the database has ended."""
-        if self._trouble.lost_session:
-            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
-            raise TransactionConflict
+    @property
+    def has_lost_session(self) -> bool:
+        return self._trouble.lost_session
 
     def _require_unbroken(self, result: HandlerResult) -> None:
         """:raises BrokenTransaction: the view returned a success, and one of its transactions can only roll back."""

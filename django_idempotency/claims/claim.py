@@ -195,6 +195,17 @@ class Claim:
         with self._ending():
             self._abandon(error)
 
+    @property
+    def has_lost_session(self) -> bool:
+        """Whether the session of the database has ended while the view ran."""
+        raise NotImplementedError
+
+    def _require_session(self) -> None:
+        """:raises TransactionConflict: the session of the database has ended."""
+        if self.has_lost_session:
+            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
+            raise TransactionConflict
+
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
         if why := transient_cause(error):

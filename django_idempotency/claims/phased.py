@@ -9,7 +9,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, TransactionConflict
+from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.progress import Progress
@@ -156,12 +156,6 @@ class PhasedClaim(CommittedClaim):
             self.hold(describe(cause), sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=traceback)
             lease_left = 0.0 if end_lease else record.lease_left or 0.0
             raise OutcomeUnknown(retry_after=max(1.0, lease_left + self._time_for_sweeper())) from error
-
-    def _require_session(self) -> None:
-        """:raises TransactionConflict: the session of the database has ended."""
-        if self.has_lost_session:
-            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
-            raise TransactionConflict
 
     def _time_for_sweeper(self) -> float:
         """Return the seconds that the client must leave to a sweeper after the lease.

@@ -402,7 +402,7 @@ class _LimitedParts:
 
     def __init__(self, request: HttpRequest, stream: Any) -> None:
         self._stream = stream
-        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+        self._boundary = _boundary_of(request)
         limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
         self._left = inf if None in limits else sum(limits) + 1  # The last boundary begins no part.
 
@@ -516,8 +516,11 @@ def _is_empty_form(request: HttpRequest, size: int) -> bool:
 def _is_only_boundary(request: HttpRequest, file: Any, size: int) -> bool:
     """Return ``True`` for the bytes of an empty form, ``False`` for any others, however few they are."""
     file.seek(0)
-    boundary = (request.content_params or {}).get("boundary", "")
-    return _is_empty_form(request, size) and file.read().strip() == f"--{boundary}--".encode(errors="replace")
+    return _is_empty_form(request, size) and file.read().strip() == _boundary_of(request) + b"--"
+
+
+def _boundary_of(request: HttpRequest) -> bytes:
+    return f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
 
 
 def _pairs(fields: Any) -> tuple[tuple[str, Any], ...]:
