@@ -1357,7 +1357,7 @@ class TestDatabases:
         assert ids(find_health_faults("default")) == {"E035"}
 
     @pytest.mark.full
-    @pytest.mark.parametrize("command", ["migrate", "migrate_with_timeouts", "safemigrate"])
+    @pytest.mark.parametrize("command", ["migrate", "migrate_schemas", "migrate_with_timeouts", "safemigrate"])
     def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch, command):
         """Many containers run it when they start, and most of their requests have no key."""
         monkeypatch.setattr(sys, "argv", ["manage.py", command])

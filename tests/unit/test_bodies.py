@@ -227,7 +227,9 @@ def test_an_empty_form_may_change_its_boundary_although_middleware_has_added_a_f
     assert print_of(one) == print_of(again)
 
 
-@pytest.mark.parametrize("make", [lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop")], ids=["UUID", "row"])
+@pytest.mark.parametrize(
+    "make", [int, lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop")], ids=["number", "UUID", "row"]
+)
 def test_a_value_that_middleware_has_put_into_a_form_need_not_be_a_text(make):
     def print_with(value):
         request = upload([("amount", "1")])

@@ -107,13 +107,13 @@ def test_pgschemas_is_known_by_its_app_if_the_project_has_an_engine_of_its_own(m
     assert scopes.have_tenants_schemas()
 
 
-@each("chosen_on", ["default", "saas"])
-def test_django_tenants_may_choose_the_schema_on_either_database(settings, monkeypatch, chosen_on):
+@each(("chosen_on", "found"), [("default", "acme public"), ("saas", "public acme")])
+def test_django_tenants_may_choose_the_schema_on_either_database(settings, monkeypatch, chosen_on, found):
     settings.TENANT_DB_ALIAS = "saas"
     connections = {alias: SimpleNamespace(schema_name="public") for alias in ("default", "saas")}
     connections[chosen_on].schema_name = "acme"
     monkeypatch.setattr(scopes, "connections", connections)
-    assert "acme" in schema_of_tenant()
+    assert schema_of_tenant() == found
 
 
 def test_users_that_are_no_models_are_told_apart_by_their_class():
