@@ -155,7 +155,7 @@ class Browser:
 def browsing(server: str, profile: Path) -> Iterator[Browser]:
     """:param profile: an empty folder."""
     options = ChromeOptions()
-    options.binary_location = _program("chromium", "chromium-browser", "google-chrome")
+    options.binary_location = find_program("chromium", "chromium-browser", "google-chrome")
     for argument in (*_ARGUMENTS, f"--user-data-dir={profile}"):
         options.add_argument(argument)
     if os.geteuid() == 0:
@@ -163,14 +163,14 @@ def browsing(server: str, profile: Path) -> Iterator[Browser]:
         options.add_argument("--no-sandbox")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     # Named, because selenium would look for one on the network otherwise.
-    driver = Chrome(options=options, service=Service(executable_path=_program("chromedriver")))
+    driver = Chrome(options=options, service=Service(executable_path=find_program("chromedriver")))
     try:
         yield Browser(driver, server)
     finally:
         driver.quit()
 
 
-def _program(*names: str) -> str:
+def find_program(*names: str) -> str:
     for name in names:
         if path := shutil.which(name):
             return path

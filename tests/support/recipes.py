@@ -8,10 +8,10 @@ from typing import Any
 from .walkthrough import REPOSITORY, blocks_of
 
 
-def find_recipe(guide: str, words: str) -> str:
-    """Return the only Python block of the guide that contains these words."""
+def find_recipe(guide: str, words: str, *, language: str = "python") -> str:
+    """Return the only block of the guide that contains these words."""
     page = (REPOSITORY / "docs/how-to" / guide).read_text(encoding="utf-8")
-    found = [block.text for block in blocks_of(page) if block.language == "python" and words in block.text]
+    found = [block.text for block in blocks_of(page) if block.language == language and words in block.text]
     assert len(found) == 1, f"{guide} has {len(found)} blocks with {words!r}."
     return found[0]
 

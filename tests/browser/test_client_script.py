@@ -1,0 +1,75 @@
+"""The function ``send`` of docs/how-to/browser-clients.md orders once, whatever becomes of a response."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+from django.contrib.auth.models import Group
+
+from tests.support.browser import browsing, find_program
+from tests.support.fixtures import committed, quick_flush
+from tests.support.servers import served
+
+__all__ = ["committed", "quick_flush"]
+
+KY = "ky@2.2.0"
+
+
+@pytest.fixture(scope="module")
+def opened(django_db_setup, django_db_blocker, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("npm")
+    install = [find_program("npm"), "install", "--ignore-scripts", "--no-audit", "--prefix", folder, KY]
+    subprocess.run(install, check=True)
+    environment = {"ROOT_URLCONF": "tests.support.script_urls", "KY_FOLDER": str(folder / "node_modules/ky")}
+    with (
+        django_db_blocker.unblock(),
+        served(environment, workers=1) as api,
+        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
+    ):
+        yield opened
+
+
+@pytest.fixture
+def browser(committed, opened):
+    opened.open("/cart/")
+    opened.ask("localStorage.clear()")
+    return opened
+
+
+def order(browser, *, version=1, **cookies):
+    """Order the cart in a new tab. Return the status, or that of the error, and the number of orders by then."""
+    browser.change_tab("/cart/")
+    browser.driver.delete_all_cookies()
+    for name, value in cookies.items():
+        browser.driver.add_cookie({"name": name, "value": str(value)})
+    ordering = """
+        const [version, done] = arguments;
+        import("/send.js")
+          .then(({ send }) => send("/orders/", { version }, "cart 7", version))
+          .then(({ status }) => done(status), (error) => done(`error ${error.response?.status ?? error}`));
+    """
+    return browser.driver.execute_async_script(ordering, version), Group.objects.count()
+
+
+def test_a_response_that_a_gateway_has_lost_is_fetched_again(browser):
+    assert order(browser, instead=502) == (201, 1)
+
+
+def test_a_second_click_orders_nothing_and_the_next_cart_does(browser):
+    assert [order(browser), order(browser), order(browser, version=2)] == [(201, 1), (201, 1), (201, 2)]
+
+
+@pytest.mark.parametrize(("instead", "error"), [(401, "error 401"), (302, "error 0")], ids=["401", "login page"])
+def test_the_key_stays_if_the_session_has_ended(browser, instead, error):
+    assert [order(browser, instead=instead), order(browser)] == [(error, 1), (201, 1)]
+
+
+def test_an_edit_after_a_lost_response_orders_nothing_however_often_it_is_sent(browser):
+    assert order(browser, instead=401) == ("error 401", 1)
+    assert [order(browser, version=2), order(browser, version=2)] == [("error 422", 1), ("error 422", 1)]
+
+
+@pytest.mark.parametrize("refusal", [402, 409])
+def test_the_attempt_after_a_recorded_refusal_has_a_new_key(browser, refusal):
+    assert [order(browser, refusal=refusal), order(browser)] == [(f"error {refusal}", 0), (201, 1)]
