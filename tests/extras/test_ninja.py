@@ -27,6 +27,7 @@ from ninja.security import APIKeyHeader, django_auth
 from ninja.testing import TestAsyncClient, TestClient
 from ninja.throttling import AuthRateThrottle
 
+from django_idempotency import operations
 from django_idempotency.checks import check_views
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
@@ -94,24 +95,42 @@ def test_a_session_that_ends_after_the_commit_does_not_replace_the_response(site
     assert (site.send(to="/api/pay").status_code, rows()) == (200, 1)
 
 
+class InterruptedReceipt(Schema):
+    total: int
+
+    @staticmethod
+    def resolve_total(transfer):
+        connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+
 @postgres_only
 def test_a_session_that_ends_while_the_schema_reads_the_response_is_an_outage(site):
     api, publish = add_api(site)
 
-    class Receipt(Schema):
-        total: int
-
-        @staticmethod
-        def resolve_total(transfer):
-            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
-
-    @api.post("/pay", response=Receipt)
+    @api.post("/pay", response=InterruptedReceipt)
     @idempotent(endpoint="pay")
     def pay(request):
         return effect()
 
     publish()
     assert (site.send(to="/api/pay").status_code, rows()) == (503, 0)
+
+
+@postgres_only
+def test_a_session_that_ends_while_a_schema_reads_in_the_first_phase_is_an_outage(site):
+    api, publish = add_api(site)
+
+    @operations.operation("extras.interrupted")
+    def reserve(op):
+        op.phase("reserve", lambda: InterruptedReceipt.from_orm(effect()).dict())
+
+    @api.post("/pay")
+    @idempotent(endpoint="pay", mode="phased")
+    def pay(request):
+        return reserve()
+
+    publish()
+    assert (site.send(to="/api/pay").status_code, rows(), records()) == (503, 0, 0)
 
 
 def test_a_request_without_a_key_has_the_transaction_of_atomic_requests(site, in_atomic_requests):

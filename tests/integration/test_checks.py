@@ -1320,6 +1320,11 @@ class TestDatabases:
         cursor.execute("DROP TABLE idempotency_key CASCADE")
         assert of_database() == []
 
+    def test_a_server_whose_project_has_migrate_in_its_name_reports_a_missing_table(self, cursor, monkeypatch):
+        monkeypatch.setattr(sys, "argv", ["gunicorn", "migratemate.wsgi"])
+        cursor.execute("DROP TABLE idempotency_key CASCADE")
+        assert ids(of_database()) == {"E032"}
+
     def test_a_replica(self, cursor):
         cursor.execute("SET LOCAL transaction_read_only = on")
         assert ids(of_database()) == {"E033"}

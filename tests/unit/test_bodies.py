@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, User
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.base import ContentFile
 from django.core.files.uploadhandler import FileUploadHandler
@@ -228,7 +228,9 @@ def test_an_empty_form_may_change_its_boundary_although_middleware_has_added_a_f
 
 
 @pytest.mark.parametrize(
-    "make", [int, lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop")], ids=["number", "UUID", "row"]
+    "make",
+    [int, lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop"), lambda n: (Group if n == 1 else User)(pk=1)],
+    ids=["number", "UUID", "row", "row of another model"],
 )
 def test_a_value_that_middleware_has_put_into_a_form_need_not_be_a_text(make):
     def print_with(value):
