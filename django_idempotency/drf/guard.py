@@ -193,7 +193,9 @@ class Guard:
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             self._exchange.finish(response)
-            return replace_content(response, self._replacement)
+            # finalize_response may deny a replay by its status, as well as by an exception.
+            is_denied = response.status_code in (401, 403) and self._replacement.status_code < 400
+            return response if is_denied else replace_content(response, self._replacement)
         if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "

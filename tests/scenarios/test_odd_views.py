@@ -115,10 +115,13 @@ class TestMethods:
         assert site.send().status_code == 201
         assert (problem(site.send()), rows()) == ("key-reused", 1)
 
-    def test_finalize_response_may_deny_a_replay(self, site):
+    @pytest.mark.parametrize("how", ["raised", "returned"])
+    def test_finalize_response_may_deny_a_replay(self, site, how):
         def finalize_response(view, request, response):
             if "Blocked" in request.headers:
-                raise PermissionDenied
+                if how == "raised":
+                    raise PermissionDenied
+                response = Response({"detail": "Blocked."}, status=403)
             return APIView.finalize_response(view, request, response)
 
         site.add(api_class(Handling(answers()), {}, finalize_response=finalize_response))
