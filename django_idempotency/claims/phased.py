@@ -19,6 +19,7 @@ from ..core.wording import visible
 from ..failpoints import hit_failpoint
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import error_class, may_hide_outage
+from ..storage.transactions import has_lost_session
 from .claim import HandlerResult
 from .leased import CommittedClaim
 
@@ -43,7 +44,7 @@ class PhasedClaim(CommittedClaim):
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
     has_lost_session = False
-    """Whether the session has ended in a step. The view may have made a 400 of that, which clients do not retry."""
+    """Whether the session has ended meanwhile. The view may have made a 400 of that, which clients do not retry."""
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
@@ -134,6 +135,8 @@ class PhasedClaim(CommittedClaim):
                 raise
 
     def _release_or_hold(self, error: BaseException | None) -> None:
+        connection = connections[self.store.alias]
+        self.has_lost_session |= connection.errors_occurred and has_lost_session(connection)
         hit_failpoint("before_release")
         record = self._try_release(error or UnfinishedOperation())
         hit_failpoint("after_release")

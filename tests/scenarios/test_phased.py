@@ -667,9 +667,19 @@ def call_in_outage(op):
     op.call("authorise", lambda key: None)
 
 
+def begin_in_outage(op):
+    end_session()
+    op.phase("reserve", lambda: None)
+
+
+def read_in_outage(op):
+    end_session()
+    IdempotencyKey.objects.count()
+
+
 @pytest.mark.full
 @pytest.mark.skipif("connections['default'].vendor == 'sqlite'", reason="SQLite has no sessions")
-@pytest.mark.parametrize("first_step", [reserve_in_outage, call_in_outage])
+@pytest.mark.parametrize("first_step", [reserve_in_outage, call_in_outage, begin_in_outage, read_in_outage])
 def test_a_view_cannot_make_a_final_refusal_of_a_session_that_ends_in_the_first_step(site, first_step):
     pay = operation("scenarios.interrupted")(first_step)
 
