@@ -118,6 +118,9 @@ def by_credential(request: Any) -> str | None:
     digest = _digest_credential(getattr(request, "auth", None))
     if digest is None:
         return None
+    user = getattr(request, "user", None)
+    if isinstance(user, Model) and _is_new_each_time(user):
+        return None  # Another attempt may read this user from the database, and would have another scope.
     return f"{by_user(request) or ''}/{digest}" if digest else by_user(request)
 
 

@@ -159,6 +159,7 @@ def test_keys_of_one_technical_user_are_callers_of_their_own_and_not_stored():
     assert "secret" not in one
     assert by_credential(request(user, "secret")).startswith("auth.user:7/key:")
     assert by_credential(request(user, Member())) is None, "another one in each request"
+    assert by_credential(request(Member(id=UUID(int=7)), "secret")) is None, "the retry may read it from the database"
     assert by_credential(request(user, "None")) is None, "the text of an id that is missing"
 
 
