@@ -13,21 +13,18 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from datetime import date
-from decimal import Decimal
 from functools import partial
 from gzip import GzipFile
 from math import inf
 from tempfile import SpooledTemporaryFile
 from typing import Any
 from urllib.parse import parse_qsl
-from uuid import UUID
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.core.files import File
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
-from django.db.models import Model
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.datastructures import MultiValueDict
@@ -51,6 +48,7 @@ from ..core.fingerprint import (
     looks_like_json,
 )
 from ..keys import FORM_ERRORS
+from .arguments import as_text, is_unsaved
 
 _LARGEST_FORM = 1024 * 1024
 """The size of the largest form that is parsed here. Of a larger one, the bytes are compared: the view parses it too,
@@ -466,19 +464,17 @@ def _read_parsed_form(request: HttpRequest) -> MultipartBody:
 
 def _write_field(value: Any) -> str:
     """Return the text of a field. Code in front of the view may have put an object there, such as the tenant."""
-    return value if isinstance(value, str) else json.dumps(value, default=_identify)
+    return str(value) if isinstance(value, str) else json.dumps(value, default=_identify)
 
 
 def _identify(value: Any) -> str:
-    """:raises ImproperlyConfigured: two such objects can have the same text, as files and unsaved rows do."""
-    if isinstance(value, Model) and value.pk is not None:
-        return f"{value.__class__.__name__} {value.pk}"
-    if isinstance(value, UUID | Decimal | date):
-        return str(value)
-    raise ImproperlyConfigured(
-        f"Code in front of the view has put a {type(value).__name__} into the form, which cannot be compared with that "
-        "of a retry. Convert the field in the view instead."
-    )
+    """:raises ImproperlyConfigured: its text may lack what the client has sent, such as the content of a file."""
+    if isinstance(value, File) or is_unsaved(value):
+        raise ImproperlyConfigured(
+            f"Code in front of the view has put a {type(value).__name__} into the form, which cannot be compared with "
+            "that of a retry. Convert the field in the view instead."
+        )
+    return as_text(value)
 
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:

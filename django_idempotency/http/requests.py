@@ -2,29 +2,20 @@
 
 from __future__ import annotations
 
-import json
-import re
-import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import fields, is_dataclass
-from functools import cache, singledispatch
-from types import SimpleNamespace
-from typing import Any, TypeAlias, cast
+from functools import cache
+from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, urlencode
 
 from django.apps import apps
 from django.conf import settings
 from django.contrib.auth import get_user_model
-from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, router
-from django.db.models import Model, QuerySet
 from django.http import Http404, HttpRequest
 from django.http.request import HttpHeaders
 from django.urls import LocalePrefixPattern, get_resolver, get_urlconf
-from django.utils.functional import Promise
-from django.utils.translation import override
 
 from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
@@ -34,6 +25,7 @@ from ..core.keys import check_key
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
 from ..keys import from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
+from .arguments import arguments_as_text, as_text
 from .bodies import lend_body, lend_request, read_body
 
 FindKey: TypeAlias = Callable[[Any], object]
@@ -141,7 +133,7 @@ def _read_header(request: HttpRequest, name: str) -> str:
         return request.get_host()
     # request.headers do not change when a middleware changes META, and the view may read either.
     first, now = request.headers.get(name, ""), HttpHeaders(request.META).get(name, "")
-    return str(first) if first == now else _as_text([first, now])
+    return str(first) if first == now else as_text([first, now])
 
 
 def remove_parameters(query: str, names: Collection[str | None]) -> str:
@@ -190,7 +182,7 @@ def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str
     # A retry may leave out a suffix. What looks like the version may be the last digit of an id, so its place counts.
     path = _skip(_skip(_remove_language(request, urlconf), suffix).rstrip(f"/{_SKIPPED}"), version)
     # A host may have URL patterns of its own, to which the same path means something else.
-    own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or _as_text(urlconf)
+    own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or as_text(urlconf)
     return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}"
 
 
@@ -209,98 +201,3 @@ def _remove_language(request: HttpRequest, urlconf: Any) -> str:
                 each.resolve(path[1:])
                 return "/" + path[1:].removeprefix(each.pattern.language_prefix)
     return path
-
-
-def arguments_as_text(kwargs: Mapping[str, Any], skip: Collection[str | None] = ()) -> dict[str, str]:
-    return {name: _write_argument(value) for name, value in kwargs.items() if name not in skip and value is not None}
-
-
-def _write_argument(value: Any) -> str:
-    if isinstance(value, dict | list):  # A decorator may pass a parsed body, which is slow to walk in Python.
-        with suppress(TypeError):
-            return json.dumps(value, sort_keys=True)
-    return _as_text(value)
-
-
-@singledispatch
-def _as_text(value: Any) -> str:
-    """Return an argument of a view as text that is the same in every process.
-
-    :raises ImproperlyConfigured: it has no such text, so a retry to another worker would look like another request.
-    """
-    text, cls = str(value), cast("Any", type(value))
-    if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
-        return text
-    if is_dataclass(value):  # What looks like an address may be a text of the client.
-        return _as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
-    if name := _importable_name(value):
-        return name
-    raise ImproperlyConfigured(
-        f"The view has an argument of type {cls.__qualname__}. Its text is another one in each process, so it cannot "
-        "be compared with that of a retry. Give the class a __str__ that identifies the object. If it is a function in "
-        "the options of path(), use one that can be imported."
-    )
-
-
-@_as_text.register
-def _(row: Model) -> str:
-    # A URL converter may have looked it up. Its text can change, and another row can have the same.
-    return f"{row._meta.label_lower}:{row.pk}"  # noqa: SLF001 - documented
-
-
-@_as_text.register
-def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
-    # Its text has the rows, which the view may change. The text of its conditions can have memory addresses.
-    query = rows.values("pk").query
-    query.select_for_update = False  # Outside a transaction, Django refuses to write its text.
-    try:
-        return f"{rows.model._meta.label_lower}:{query}"  # noqa: SLF001
-    except EmptyResultSet:  # as of none()
-        return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
-
-
-@_as_text.register
-def _(translated: Promise) -> str:
-    with override(None):  # The language of a retry may be another one.
-        return str(translated)
-
-
-@_as_text.register
-def _(mapping: Mapping) -> str:  # type: ignore[type-arg]
-    return _join(sorted(_join(map(_as_text, pair)) for pair in mapping.items()))
-
-
-@_as_text.register(list)
-@_as_text.register(tuple)
-def _(values: Iterable[Any]) -> str:
-    return _join(map(_as_text, values))
-
-
-@_as_text.register(set)
-@_as_text.register(frozenset)
-def _(values: Iterable[Any]) -> str:
-    return _join(sorted(map(_as_text, values)))
-
-
-@_as_text.register
-def _(namespace: SimpleNamespace) -> str:
-    return _as_text(vars(namespace))
-
-
-def _join(texts: Iterable[str]) -> str:
-    # With lengths instead of quotes, whose escapes would double at each level. A client may have chosen the depth.
-    return "[" + "".join([f"{len(text)}:{text}" for text in texts]) + "]"
-
-
-_MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+\b")  # in the text of an object without a __str__
-
-
-def _importable_name(value: Any) -> str | None:
-    """Return the dotted path of a function, or None for a lambda or a nested function: two can have the same."""
-    module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", None)
-    if not isinstance(module, str) or not isinstance(name, str):
-        return None
-    found: Any = sys.modules.get(module)
-    for step in name.split("."):
-        found = getattr(found, step, None)
-    return f"{module}.{name}" if found is value else None

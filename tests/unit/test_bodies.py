@@ -6,6 +6,7 @@ import copy
 import gzip
 import io
 import tracemalloc
+from datetime import time
 from itertools import product
 from types import SimpleNamespace
 from uuid import UUID
@@ -229,8 +230,8 @@ def test_an_empty_form_may_change_its_boundary_although_middleware_has_added_a_f
 
 @pytest.mark.parametrize(
     "make",
-    [int, lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop"), lambda n: (Group if n == 1 else User)(pk=1)],
-    ids=["number", "UUID", "row", "row of another model"],
+    [int, time, lambda n: UUID(int=n), lambda n: Group(pk=n, name="shop"), lambda n: (Group if n == 1 else User)(pk=1)],
+    ids=["number", "time", "UUID", "row", "row of another model"],
 )
 def test_a_value_that_middleware_has_put_into_a_form_need_not_be_a_text(make):
     def print_with(value):

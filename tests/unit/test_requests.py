@@ -18,7 +18,8 @@ from django.test import RequestFactory
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.conf import current
 from django_idempotency.core.errors import MalformedKey
-from django_idempotency.http.requests import arguments_as_text, has_key, read_content, read_key, remove_parameters
+from django_idempotency.http.arguments import arguments_as_text
+from django_idempotency.http.requests import has_key, read_content, read_key, remove_parameters
 from tests.support.tables import each
 
 
@@ -88,6 +89,11 @@ def test_a_row_that_a_converter_looked_up_is_named_by_its_key_and_not_by_its_tex
     assert arguments_as_text({"who": one}) == {"who": "auth.user:1"}
     one.username = "renamed"
     assert arguments_as_text({"who": one}) == {"who": "auth.user:1"} != arguments_as_text({"who": other})
+
+
+def test_a_row_without_a_key_is_compared_by_the_fields_that_are_the_same_for_a_retry():
+    one, again, other = (arguments_as_text({"who": User(username=name)}) for name in ("ann", "ann", "bob"))
+    assert one == again != other, "although each has another date_joined"
 
 
 class Shop:

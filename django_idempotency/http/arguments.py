@@ -1,0 +1,126 @@
+"""Write what code in front of a view passes to it, such as a row, as a text that is the same for a retry."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from functools import singledispatch
+from types import SimpleNamespace
+from typing import Any, cast
+
+from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
+from django.db.models import Model, QuerySet
+from django.utils.functional import Promise
+from django.utils.translation import override
+
+
+def arguments_as_text(kwargs: Mapping[str, Any], skip: Collection[str | None] = ()) -> dict[str, str]:
+    return {name: _write_argument(value) for name, value in kwargs.items() if name not in skip and value is not None}
+
+
+def _write_argument(value: Any) -> str:
+    if isinstance(value, dict | list):  # A decorator may pass a parsed body, which is slow to walk in Python.
+        with suppress(TypeError):
+            return json.dumps(value, sort_keys=True)
+    return as_text(value)
+
+
+@singledispatch
+def as_text(value: Any) -> str:
+    """Return an object as a text that is the same in every process.
+
+    :raises ImproperlyConfigured: it has no such text, so a retry to another worker would look like another request.
+    """
+    text, cls = str(value), cast("Any", type(value))
+    if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
+        return text
+    if is_dataclass(value):  # What looks like an address may be a text of the client.
+        return as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
+    if name := _importable_name(value):
+        return name
+    raise ImproperlyConfigured(
+        f"The view gets an object of type {cls.__qualname__}. Its text is another one in each process, so it cannot "
+        "be compared with that of a retry. Give the class a __str__ that identifies the object. If it is a function in "
+        "the options of path(), use one that can be imported."
+    )
+
+
+@as_text.register
+def _(row: Model) -> str:
+    # A URL converter may have looked it up. Its text can change, and another row can have the same.
+    meta = row._meta  # noqa: SLF001 - documented
+    if not is_unsaved(row):
+        return f"{meta.label_lower}:{row.pk}"
+    return as_text([meta.label_lower, *(getattr(row, each.attname) for each in meta.fields if not _is_computed(each))])
+
+
+def is_unsaved(value: Any) -> bool:
+    """Return ``True`` for a row that has no primary key yet, ``False`` otherwise."""
+    return isinstance(value, Model) and value._state.adding and value.pk in (None, "")  # noqa: SLF001 - documented
+
+
+def _is_computed(field: Any) -> bool:
+    """Return ``True`` if a field may get another value in each attempt, such as the time, ``False`` otherwise."""
+    return bool(field.generated or field.has_db_default() or (field.has_default() and callable(field.default)))
+
+
+@as_text.register
+def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
+    # Its text has the rows, which the view may change. The text of its conditions can have memory addresses.
+    query = rows.values("pk").query
+    query.select_for_update = False  # Outside a transaction, Django refuses to write its text.
+    try:
+        return f"{rows.model._meta.label_lower}:{query}"  # noqa: SLF001
+    except EmptyResultSet:  # as of none()
+        return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
+
+
+@as_text.register
+def _(translated: Promise) -> str:
+    with override(None):  # The language of a retry may be another one.
+        return str(translated)
+
+
+@as_text.register
+def _(mapping: Mapping) -> str:  # type: ignore[type-arg]
+    return _join(sorted(_join(map(as_text, pair)) for pair in mapping.items()))
+
+
+@as_text.register(list)
+@as_text.register(tuple)
+def _(values: Iterable[Any]) -> str:
+    return _join(map(as_text, values))
+
+
+@as_text.register(set)
+@as_text.register(frozenset)
+def _(values: Iterable[Any]) -> str:
+    return _join(sorted(map(as_text, values)))
+
+
+@as_text.register
+def _(namespace: SimpleNamespace) -> str:
+    return as_text(vars(namespace))
+
+
+def _join(texts: Iterable[str]) -> str:
+    # With lengths instead of quotes, whose escapes would double at each level. A client may have chosen the depth.
+    return "[" + "".join([f"{len(text)}:{text}" for text in texts]) + "]"
+
+
+_MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+\b")  # in the text of an object without a __str__
+
+
+def _importable_name(value: Any) -> str | None:
+    """Return the dotted path of a function, or None for a lambda or a nested function: two can have the same."""
+    module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", None)
+    if not isinstance(module, str) or not isinstance(name, str):
+        return None
+    found: Any = sys.modules.get(module)
+    for step in name.split("."):
+        found = getattr(found, step, None)
+    return f"{module}.{name}" if found is value else None
