@@ -214,7 +214,8 @@ class TransactionalClaim(Claim):
             decision = Decision.RELEASE
         if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
             return None
-        if is_broken:
+        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
+        if is_broken or (result.exception is None and self.transactions.any_is_broken()):
             self.undo_writes()
         response = result.record()
         self._notice_trouble()

@@ -515,6 +515,19 @@ class TestSeveralDatabases:
         assert (first.status_code, rows()) == (402, 0)
         monkeypatch.undo()
 
+    @pytest.mark.full
+    def test_a_refusal_commits_nothing_if_one_of_them_can_only_roll_back(self, site, in_atomic_requests, other, mode):
+        def handle(call):
+            effect()
+            taken = Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
+            with contextlib.suppress(IntegrityError):
+                taken.save(force_insert=True)
+            return Reply(409)
+
+        in_atomic_requests(True, other)
+        site.add(viewset(Handling(handle), {"mode": mode}))
+        assert (site.send().status_code, rows(), records()) == (409, 0, 1)
+
     @postgres_only
     def test_a_success_is_refused_if_one_of_them_can_only_roll_back(self, site, in_atomic_requests, other, mode):
         """Its COMMIT would roll back without an error, and each retry would get a success that is not there."""
