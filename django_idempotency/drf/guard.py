@@ -19,6 +19,7 @@ from django.utils import functional
 from rest_framework import exceptions
 from rest_framework.renderers import BrowsableAPIRenderer
 from rest_framework.request import Request
+from rest_framework.views import APIView
 
 from ..claims.claim import find_current_claim
 from ..core.errors import IdempotencyError
@@ -109,7 +110,8 @@ class Guard:
                 raise
             # An override of finalize_response may need data that only the handler returns.
             logger.exception("finalize_response failed for a recorded response or a refusal, which is sent without it.")
-            return self._replacement
+            view = self._view
+            return APIView.finalize_response(view, view.request, make_placeholder(self._replacement))
 
     def _guard_handlers(self) -> None:
         """Guard the handlers now, and again after ``initial``, which may replace them."""
@@ -193,9 +195,7 @@ class Guard:
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             self._exchange.finish(response)
-            # finalize_response may deny a replay by its status, as well as by an exception.
-            is_denied = response.status_code in (401, 403) and self._replacement.status_code < 400
-            return response if is_denied else replace_content(response, self._replacement)
+            return replace_content(response, self._replacement)
         if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "

@@ -115,13 +115,10 @@ class TestMethods:
         assert site.send().status_code == 201
         assert (problem(site.send()), rows()) == ("key-reused", 1)
 
-    @pytest.mark.parametrize("how", ["raised", "returned"])
-    def test_finalize_response_may_deny_a_replay(self, site, how):
+    def test_finalize_response_may_deny_a_replay(self, site):
         def finalize_response(view, request, response):
             if "Blocked" in request.headers:
-                if how == "raised":
-                    raise PermissionDenied
-                response = Response({"detail": "Blocked."}, status=403)
+                raise PermissionDenied
             return APIView.finalize_response(view, request, response)
 
         site.add(api_class(Handling(answers()), {}, finalize_response=finalize_response))
@@ -237,7 +234,8 @@ class TestFinalizing:
         assert first.headers["X-Count"] == "201"
         with caplog.at_level(logging.ERROR, "django_idempotency"):
             assert_replays(site.send(), first)
-            assert problem(site.send(body={"other": 1})) == "key-reused"
+            refusal = site.send(body={"other": 1})
+        assert (problem(refusal), refusal.data) == ("key-reused", refusal.json()), "a middleware may send the data"
         assert [record.message.partition(" ")[0] for record in caplog.records] == ["finalize_response"]
         assert (handler.entered, rows()) == (1, 1)
 
