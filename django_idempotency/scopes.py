@@ -116,12 +116,18 @@ def by_credential(request: Any) -> str | None:
         return None
     # Before the user, whose look-up can replace the credential. If that look-up fails, no variable may show the secret.
     digest = _digest_credential(getattr(request, "auth", None))
-    if digest is None:
+    if digest is None or has_doubtful_user(request):
         return None
-    user = getattr(request, "user", None)
-    if isinstance(user, Model) and _is_new_each_time(user):
-        return None  # Another attempt may read this user from the database, and would have another scope.
     return f"{by_user(request) or ''}/{digest}" if digest else by_user(request)
+
+
+def has_doubtful_user(request: Any) -> bool:
+    """Return ``True`` if the user's id may be new in each request, ``False`` otherwise.
+
+    Such a user cannot be left out of the scope: another attempt may read it from the database, and would run again.
+    """
+    user = getattr(request, "user", None)
+    return isinstance(user, Model) and _is_new_each_time(user)
 
 
 def _digest_credential(credential: Any) -> str | None:

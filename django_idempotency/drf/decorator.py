@@ -57,6 +57,8 @@ def _mark(handler: Any, mark: Mark) -> Any:
         )
     if not callable(handler):
         raise TypeError(f"@idempotent protects handlers, and {handler!r} is not callable.")
+    if hasattr(handler, "_ninja_operation"):
+        raise TypeError("This is an operation of Django Ninja. Use idempotent from django_idempotency.ninja.")
     if iscoroutinefunction(handler):
         raise TypeError(ASYNC_REST)
     cls = getattr(handler, "cls", None)

@@ -99,7 +99,8 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
 def _is_ninja_operation(layer: Any) -> bool:
     # Ninja is not imported for this, because it is an extra. Its views are functions, or methods of operations.
     owners = (layer, *type(getattr(layer, "__self__", None)).__mro__)
-    return any(getattr(owner, "__module__", None) == "ninja.operation" for owner in owners)
+    is_declared = any(own_attribute(layer, name) for name in ("_ninja_operation", "OPERATION_ENDPOINT_KEY"))
+    return is_declared or any(getattr(owner, "__module__", None) == "ninja.operation" for owner in owners)
 
 
 def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str | None:

@@ -122,6 +122,8 @@ def _validate(function: Any) -> None:
         raise TypeError(f"@idempotent protects functions below @api.post(...), and {function!r} is none.")
     if hasattr(function, "_ninja_operation"):
         raise TypeError(f"@idempotent goes below @api.post(...), directly above {function.__name__}.")
+    if hasattr(function, "OPERATION_ENDPOINT_KEY"):
+        raise TypeError(f"{function.__name__} belongs to a controller of Ninja Extra, which cannot be protected.")
     if isasyncgenfunction(function):
         raise TypeError(f"{function.__name__} is an asynchronous stream, which cannot be recorded. Return a response.")
 

@@ -28,7 +28,7 @@ from ..http.asynchronous import needs_thread, to_async, to_sync
 from ..http.exchange import Exchange, KeySource
 from ..http.problems import problem_response
 from ..http.requests import has_key, read_content
-from ..scopes import GENERIC, by_credential, by_user
+from ..scopes import GENERIC, by_credential, by_user, has_doubtful_user
 from ..storage.errors import is_out_of_reach
 
 _IN_FORCE = "_idempotency_in_force"
@@ -176,7 +176,9 @@ class _OperationSource(KeySource):
         """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
         if self.policy.scope not in GENERIC:
             return super().read_principal()
-        user = self._find_user() if self.policy.scope is by_user else self._find_returned_user()
+        if self._has_set_user() and (self.policy.scope is by_user or has_doubtful_user(self.request)):
+            return by_user(self.request)  # A user without a permanent id is refused: others may have the same API key.
+        user = self._find_returned_user()
         auth = getattr(self.request, "auth", None)  # Not earlier: if the user fails, the error report would show it.
         return user or by_credential(SimpleNamespace(user=auth, auth=auth))
 
@@ -188,10 +190,10 @@ class _OperationSource(KeySource):
         """The authentication may have let in the user of the session, and have returned their company."""
         return self._find_returned_user() or by_user(self.request)
 
-    def _find_user(self) -> str | None:
-        """Return the user whom the authentication has put into ``request.user``, or else has returned."""
-        is_set = getattr(self.request, "user", None) is not self.user_before
-        return (by_user(self.request) if is_set else None) or self._find_returned_user()
+    def _has_set_user(self) -> bool:
+        """Return ``True`` if the authentication has put a user into ``request.user``, ``False`` otherwise."""
+        user = getattr(self.request, "user", None)
+        return user is not self.user_before and bool(getattr(user, "is_authenticated", False))
 
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""

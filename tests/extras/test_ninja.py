@@ -27,7 +27,7 @@ from ninja.security import APIKeyHeader, django_auth
 from ninja.testing import TestAsyncClient, TestClient
 from ninja.throttling import AuthRateThrottle
 
-from django_idempotency import operations
+from django_idempotency import drf, operations
 from django_idempotency.checks import check_views
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
@@ -46,6 +46,7 @@ from tests.support.crowds import Crowd
 from tests.support.modes import LEASED
 from tests.support.pauses import Failpoints
 from tests.support.servers import AsgiServer, served
+from tests.unit.test_scopes import Member
 
 from .ninjas import async_operation, operation
 
@@ -467,6 +468,8 @@ REFUSED = {
         lambda api: api.post("/")(decorate_view(idempotent_view(endpoint="pay"))(new())),
         "django_idempotency.ninja",
     ),
+    "idempotent_view above api.post": (lambda api: idempotent_view(api.post("/")(new())), "django_idempotency.ninja"),
+    "that of the REST framework": (lambda api: drf.idempotent(api.post("/")(new())), "django_idempotency.ninja"),
     "idempotent_view around a URL": (
         lambda api: api.post("/")(new()) and idempotent_view(endpoint="pay")(api.urls[0][-2].callback),
         "django_idempotency.ninja",
@@ -568,6 +571,19 @@ def test_a_user_whom_the_authentication_puts_into_the_request_counts(site, setti
     )
     assert_replays(renewed, first)
     assert (colleague.status_code, colleague.get("Idempotent-Replayed")) == (of_colleague, None)
+
+
+@pytest.mark.parametrize("scope", GENERIC)
+def test_a_user_without_a_permanent_id_is_refused_although_there_is_an_api_key(site, settings, scope):
+    def authenticate(request):
+        request.user = Member()
+        return "a key that all members of a partner use"
+
+    settings.IDEMPOTENCY = {"SCOPE": scope}
+    api, publish = add_api(site, auth=authenticate)
+    add_payments(api)
+    publish()
+    assert (problem(site.send(to="/api/pay", body={"amount": 5}, user=None)), rows()) == ("anonymous-scope", 0)
 
 
 def test_the_report_of_a_user_who_cannot_be_looked_up_shows_no_api_key(site):
