@@ -10,6 +10,7 @@ from typing import Any
 from uuid import UUID
 
 from django.core.exceptions import SuspiciousOperation
+from django.core.files.uploadhandler import FileUploadHandler, SkipFile
 from django.http import QueryDict
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 
@@ -96,11 +97,17 @@ def _read_fields(request: Any) -> Any:
         return None
 
 
+class _SkippingHandler(FileUploadHandler):
+    def new_file(self, *_: Any, **__: Any) -> None:
+        raise SkipFile
+
+
 def _read_multipart(request: Any) -> Any:
     # A middleware may have replaced the method after Django has parsed the form.
     if request.method == "POST" or vars(request).get("_post"):
         return request.POST
     try:
-        return MultiPartParser(request.META, request, []).parse()[0]  # Not in the client's charset, as above.
+        # Not in the client's charset, as above. Without a handler, Django would read the whole body into memory.
+        return MultiPartParser(request.META, request, [_SkippingHandler()]).parse()[0]
     except FORM_ERRORS:
         return None  # The view may not need the form.

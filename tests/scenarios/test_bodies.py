@@ -13,6 +13,7 @@ import pytest
 from django.db import connection
 from django.http import UnreadablePostError
 from django.test import RequestFactory
+from rest_framework.authentication import BaseAuthentication
 from rest_framework.permissions import BasePermission, IsAuthenticated
 
 from django_idempotency import FingerprintRules
@@ -99,6 +100,18 @@ class TestWhoReadsIt:
         settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.FILE_UPLOAD_TEMP_DIR = 1, "/no/such/folder"
         site.add(viewset(Handling(answers()), {}, check_permissions=lambda view, request: request.body))
         assert site.send().status_code == 500
+
+    @pytest.mark.full
+    def test_the_view_after_a_lazy_authentication_that_only_the_comparison_needs(self, site):
+        class Reads(BaseAuthentication):
+            def authenticate(self, request):
+                request.POST.get("access_token")
+
+        lazy = {"authentication_classes": [Reads], "perform_authentication": lambda view, request: None}
+        handler = Handling(lambda call: Reply(201, len(call.request.stream.read())))
+        site.add(viewset(handler, {"scope": lambda request: "a device"}, permission_classes=[], **lazy))
+        body, content_type = multipart([("a", "1")], [PAGE])
+        assert site.send(body=body, content_type=content_type).json() == len(body)
 
     def test_the_view_after_a_permission_class(self, site):
         class Reads(BasePermission):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tracemalloc
 from uuid import UUID
 
 import pytest
@@ -13,6 +14,7 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import MalformedKey
 from django_idempotency.http.requests import place_of_key, read_key
 from django_idempotency.keys import from_body, from_form, from_header
+from tests.support.multipart import multipart
 from tests.support.tables import each
 
 
@@ -82,6 +84,18 @@ def test_a_field_of_a_form_that_is_sent_by_patch():
     request = RequestFactory().patch("/", "_idempotency_key=k-1&name=x", "application/x-www-form-urlencoded")
     assert read_key(request, from_form) == "k-1"
     assert request.body == b"_idempotency_key=k-1&name=x"
+
+
+def test_an_upload_that_is_sent_by_patch_is_not_read_into_memory(settings):
+    settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1024
+    body, content_type = multipart([("_idempotency_key", "k-1")], [("film", "film.mp4", "video/mp4", bytes(8_000_000))])
+    request = RequestFactory().patch("/", body, content_type)
+    tracemalloc.start()
+    try:
+        assert read_key(request, from_form) == "k-1"
+        assert tracemalloc.get_traced_memory()[1] < len(body) / 2
+    finally:
+        tracemalloc.stop()
 
 
 @each(
