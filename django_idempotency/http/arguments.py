@@ -14,6 +14,7 @@ from typing import Any, cast
 
 from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
 from django.db.models import Model, QuerySet
+from django.forms import BaseForm, BaseFormSet
 from django.utils.functional import Promise
 from django.utils.translation import override
 
@@ -65,7 +66,8 @@ def is_unsaved(value: Any) -> bool:
 
 def _is_computed(field: Any) -> bool:
     """Return ``True`` if a field may get another value in each attempt, such as the time, ``False`` otherwise."""
-    return bool(field.generated or field.has_db_default() or (field.has_default() and callable(field.default)))
+    is_called = field.has_default() and callable(field.default) and field.default not in (dict, list)
+    return bool(is_called or field.generated or field.has_db_default())
 
 
 @as_text.register
@@ -77,6 +79,15 @@ def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
         return f"{rows.model._meta.label_lower}:{query}"  # noqa: SLF001
     except EmptyResultSet:  # as of none()
         return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
+
+
+@as_text.register(BaseForm)
+@as_text.register(BaseFormSet)
+def _(form: Any) -> str:
+    if not form.is_bound:
+        return str(form)
+    # Its text would validate it, and a view that then narrows its choices would find it valid.
+    return as_text([type(form), {**form.data, "csrfmiddlewaretoken": None}])
 
 
 @as_text.register

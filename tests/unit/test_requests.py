@@ -11,8 +11,10 @@ from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
+from django import forms
 from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured
+from django.http import QueryDict
 from django.test import RequestFactory
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
@@ -94,6 +96,18 @@ def test_a_row_that_a_converter_looked_up_is_named_by_its_key_and_not_by_its_tex
 def test_a_row_without_a_key_is_compared_by_the_fields_that_are_the_same_for_a_retry():
     one, again, other = (arguments_as_text({"who": User(username=name)}) for name in ("ann", "ann", "bob"))
     assert one == again != other, "although each has another date_joined"
+
+
+def test_a_bound_form_is_compared_by_its_data_and_left_for_the_view_to_validate():
+    class Transfer(forms.Form):
+        account = forms.ChoiceField(choices={"own": "", "foreign": ""})
+
+    sent = ("account=foreign&csrfmiddlewaretoken=1", "account=foreign&csrfmiddlewaretoken=2", "account=own")
+    bound = [Transfer(QueryDict(data)) for data in sent]
+    one, again, other = (arguments_as_text({"form": form}) for form in bound)
+    assert one == again != other
+    bound[0].fields["account"].choices = {"own": ""}
+    assert not bound[0].is_valid()
 
 
 class Shop:
