@@ -54,14 +54,9 @@ def as_text(value: Any) -> str:
 def _(row: Model) -> str:
     # A URL converter may have looked it up. Its text can change, and another row can have the same.
     meta = row._meta  # noqa: SLF001 - documented
-    if not is_unsaved(row):
+    if not row._state.adding or row.pk not in (None, ""):  # noqa: SLF001 - documented
         return f"{meta.label_lower}:{row.pk}"
     return as_text([meta.label_lower, *(getattr(row, each.attname) for each in meta.fields if not _is_computed(each))])
-
-
-def is_unsaved(value: Any) -> bool:
-    """Return ``True`` for a row that has no primary key yet, ``False`` otherwise."""
-    return isinstance(value, Model) and value._state.adding and value.pk in (None, "")  # noqa: SLF001 - documented
 
 
 def _is_computed(field: Any) -> bool:

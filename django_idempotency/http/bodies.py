@@ -13,23 +13,26 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import date, time, timedelta
+from decimal import Decimal
 from functools import partial
 from gzip import GzipFile
 from math import inf
 from tempfile import SpooledTemporaryFile
 from typing import Any
 from urllib.parse import parse_qsl
+from uuid import UUID
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.core.files import File
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
+from django.db.models import Model
 from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_str
-from django.utils.functional import cached_property
+from django.utils.functional import Promise, cached_property
 
 from ..core.contexts import contextmanager
 from ..core.errors import MalformedBody, MalformedKey, without_arguments
@@ -48,7 +51,7 @@ from ..core.fingerprint import (
     looks_like_json,
 )
 from ..keys import FORM_ERRORS
-from .arguments import as_text, is_unsaved
+from .arguments import as_text
 
 _LARGEST_FORM = 1024 * 1024
 """The size of the largest form that is parsed here. Of a larger one, the bytes are compared: the view parses it too,
@@ -468,13 +471,17 @@ def _write_field(value: Any) -> str:
 
 
 def _identify(value: Any) -> str:
-    """:raises ImproperlyConfigured: its text may lack what the client has sent, such as the content of a file."""
-    if isinstance(value, File) or is_unsaved(value):
-        raise ImproperlyConfigured(
-            f"Code in front of the view has put a {type(value).__name__} into the form, which cannot be compared with "
-            "that of a retry. Convert the field in the view instead."
-        )
-    return as_text(value)
+    """:raises ImproperlyConfigured: two such objects can have the same text, as files and unsaved rows do."""
+    is_saved = isinstance(value, Model) and value.pk not in (None, "")
+    if is_saved or isinstance(value, _HAVE_EXACT_TEXTS) or getattr(value, "is_anonymous", False):
+        return as_text(value)
+    raise ImproperlyConfigured(
+        f"Code in front of the view has put a {type(value).__name__} into the form, which cannot be compared with that "
+        "of a retry. Convert the field in the view instead."
+    )
+
+
+_HAVE_EXACT_TEXTS = (UUID, Decimal, date, time, timedelta, Promise)
 
 
 def _digest_upload(name: str, upload: Any) -> FileDigest:

@@ -243,7 +243,9 @@ def test_a_value_that_middleware_has_put_into_a_form_need_not_be_a_text(make):
     assert print_with(make(1)) == print_with(make(1)) != print_with(make(2))
 
 
-@pytest.mark.parametrize("value", [ContentFile(b"a picture"), Group(name="new")], ids=["file", "unsaved row"])
+@pytest.mark.parametrize(
+    "value", [ContentFile(b"a picture"), Group(name="new"), Group.objects], ids=["file", "unsaved row", "manager"]
+)
 def test_a_value_in_a_form_is_refused_if_its_text_does_not_identify_it(value):
     request = upload([("amount", "1")])
     request.POST = request.POST.copy()
