@@ -15,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
 from ..core.errors import BrokenTransaction, StoreUnavailable
+from ..core.request_outcomes import RequestOutcome
 from ..signals import report
 from ..storage.errors import may_pass
 from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
@@ -22,6 +23,7 @@ from ..storage.transactions import (
     cannot_commit,
     check_constraints,
     close_if_left_open,
+    find_last_commit,
     is_begun,
     is_used,
     mark_beginning,
@@ -212,7 +214,7 @@ class RequestTransactions:
     def count_hooks(self) -> int:
         """Return how many ``on_commit`` hooks of the project wait for the transactions."""
         hooks = (hook for connection in self.connections for _, hook, _ in connection.run_on_commit)
-        return sum(getattr(hook, "func", None) is not report for hook in hooks)
+        return sum(getattr(hook, "func", None) is not report_after_commits for hook in hooks)
 
     def isolate_hooks(self) -> None:
         """Call :func:`isolate_hooks` for each transaction that ends with a COMMIT."""
@@ -357,6 +359,14 @@ def _logging_failed_rollback() -> Iterator[None]:
 
 
 # --- hooks of on_commit ---
+
+
+def report_after_commits(outcome: RequestOutcome, endpoint: str) -> None:
+    """Report when no transaction is open, because a receiver could break one. They may end in any order."""
+    if alias := find_last_commit():
+        transaction.on_commit(partial(report_after_commits, outcome, endpoint), using=alias, robust=True)
+    else:
+        report(outcome, endpoint)
 
 
 def let_hooks_wait(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> None:

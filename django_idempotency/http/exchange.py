@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
-from django.db import Error as DatabaseFailure, transaction
+from django.db import Error as DatabaseFailure
 from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.functional import SimpleLazyObject
@@ -18,7 +18,7 @@ from django.utils.translation import get_language
 
 from ..claims.claim import Claim, HandlerResult, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, outage_reported, report_outage
-from ..claims.transactions import RequestTransactions
+from ..claims.transactions import RequestTransactions, report_after_commits
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.errors import (
@@ -44,7 +44,6 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class, is_out_of_reach
-from ..storage.transactions import find_last_commit
 from .asynchronous import shield_coroutines
 from .bodies import broken_body_refused, keep_place, lend_body, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
@@ -252,8 +251,7 @@ class Exchange:
         :raises IdempotencyError: ``response`` must not be sent. Send this error instead.
         """
         if self._claim is None:
-            if self._unprotected is not None:
-                self._report_unprotected(find_last_commit())
+            self._report_unprotected(report_after_commits)
             return response
         hit_failpoint("after_effect")
         self._claim.before_rendering()
@@ -307,7 +305,7 @@ class Exchange:
                 self._session.leave()  # The retry needs it as it was, such as with its cart.
             if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave_in_outage()
-            self._report_unprotected()
+            self._report_unprotected(report)
 
     def _roll_back(self, error: BaseException) -> None:
         claimed, self._claim = self._claim, None
@@ -320,15 +318,10 @@ class Exchange:
             with self._session.kept(has_failed=not isinstance(error, _REFUSALS_OF_DJANGO)):
                 claimed.abandon(error)
 
-    def _report_unprotected(self, alias: str | None = None) -> None:
-        """:param alias: report after the COMMIT on it, because a receiver may query the database."""
+    def _report_unprotected(self, send: Callable[[RequestOutcome, str], None]) -> None:
         if self._unprotected is not None:
-            send = partial(report, *self._unprotected)
-            self._unprotected = None
-            if alias is None:
-                send()
-            else:
-                transaction.on_commit(send, using=alias, robust=True)
+            (outcome, endpoint), self._unprotected = self._unprotected, None
+            send(outcome, endpoint)
 
 
 # --- before the handler ---

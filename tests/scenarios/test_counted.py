@@ -7,7 +7,7 @@ from datetime import timedelta
 from uuid import uuid4
 
 import pytest
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.utils import timezone
 
 from django_idempotency import IdempotencyMode, signals
@@ -172,6 +172,24 @@ def test_a_receiver_may_query_even_badly(site, mode):
         signals.counted.disconnect(ask, sender=signals.RequestOutcome.NEW)
     assert asked == [1], "it sees the effect, and hears of one outcome alone"
     assert rows() == 1
+
+
+@pytest.mark.full
+def test_a_receiver_waits_for_the_outermost_transaction_on_whichever_database(site, other):
+    in_transaction = []
+
+    def look(**_):
+        in_transaction.append(connection.in_atomic_block or connections[other].in_atomic_block)
+
+    site.add(viewset(Handling(answers()), {"required": False}))
+    signals.counted.connect(look)
+    try:
+        for outer, inner in [("default", other), (other, "default")]:
+            with transaction.atomic(outer), transaction.atomic(inner):
+                assert site.send(key=None).status_code == 201
+    finally:
+        signals.counted.disconnect(look)
+    assert in_transaction == [False, False]
 
 
 def _parts(answer):
