@@ -44,7 +44,7 @@ class PhasedClaim(CommittedClaim):
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
     has_lost_session = False
-    """Whether the session has ended meanwhile. The view may have made a 400 of that, which clients do not retry."""
+    """Whether the session has ended while the view ran. The view may send 400 then, which clients do not retry."""
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
@@ -53,6 +53,9 @@ class PhasedClaim(CommittedClaim):
     """Whether this attempt has reached the operation."""
 
     _earlier_attempts = 0
+
+    _driver: Any = None
+    """The connection of the driver when the view began."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -69,6 +72,7 @@ class PhasedClaim(CommittedClaim):
         return True
 
     def begin(self) -> None:
+        self._driver = connections[self.store.alias].connection
         self.start_renewal()
 
     def advance(self, progress: Progress, *, stale_after: float, durable: bool) -> None:
@@ -137,6 +141,8 @@ class PhasedClaim(CommittedClaim):
     def _release_or_hold(self, error: BaseException | None) -> None:
         connection = connections[self.store.alias]
         self.has_lost_session |= connection.errors_occurred and has_lost_session(connection)
+        # At the end of an atomic() block, Django replaces a lost connection, and forgets its errors.
+        self.has_lost_session |= getattr(self._driver, "broken", False)
         hit_failpoint("before_release")
         record = self._try_release(error or UnfinishedOperation())
         hit_failpoint("after_release")

@@ -654,6 +654,9 @@ def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pa
     assert (first.status_code, first.json()["amount"]) == (201, 1)
 
 
+postgres_only = pytest.mark.skipif("connections['default'].vendor != 'postgresql'", reason="this is about PostgreSQL")
+
+
 def reserve_in_outage(op):
     def reserve():
         end_session()
@@ -677,9 +680,23 @@ def read_in_outage(op):
     IdempotencyKey.objects.count()
 
 
+def block_in_outage(op):
+    with transaction.atomic():
+        connections["default"].cursor().execute(END_SESSION[connections["default"].vendor])
+
+
 @pytest.mark.full
 @pytest.mark.skipif("connections['default'].vendor == 'sqlite'", reason="SQLite has no sessions")
-@pytest.mark.parametrize("first_step", [reserve_in_outage, call_in_outage, begin_in_outage, read_in_outage])
+@pytest.mark.parametrize(
+    "first_step",
+    [
+        reserve_in_outage,
+        call_in_outage,
+        begin_in_outage,
+        read_in_outage,
+        pytest.param(block_in_outage, marks=postgres_only),
+    ],
+)
 def test_a_view_cannot_make_a_final_refusal_of_a_session_that_ends_in_the_first_step(site, first_step):
     pay = operation("scenarios.interrupted")(first_step)
 
