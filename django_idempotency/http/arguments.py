@@ -76,13 +76,18 @@ def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
         return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
 
 
-@as_text.register(BaseForm)
-@as_text.register(BaseFormSet)
-def _(form: Any) -> str:
+@as_text.register
+def _(form: BaseForm) -> str:
     if not form.is_bound:
         return str(form)
     # Its text would validate it, and a view that then narrows its choices would find it valid.
-    return as_text([type(form), {**form.data, "csrfmiddlewaretoken": None}])
+    values = {name: field.get_bound_field(form, name).value() for name, field in form.fields.items()}
+    return as_text([type(form), values])
+
+
+@as_text.register
+def _(formset: BaseFormSet) -> str:  # type: ignore[type-arg]
+    return as_text(formset.forms)
 
 
 @as_text.register
