@@ -110,6 +110,7 @@ class IdempotencyMixin(_Base):
             self.args,
             self.kwargs,
             policy,
+            seen=request,
             skip_arguments=(suffix, in_path),
             skip_parameters=(override, in_query),
             suffix=f".{self.kwargs[suffix]}" if self.kwargs.get(suffix) else None,

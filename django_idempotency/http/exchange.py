@@ -204,9 +204,7 @@ class Exchange:
                 principal = source.read_principal()
             if names_nobody(principal) and by_user(source.request) is None:
                 raise AnonymousScope
-            scope = build_scope(principal, source.endpoint)
-            with lend_body(self._request, source.request):  # A lazy authentication may run only now, and parse it.
-                content = source.read_content()
+            scope, content = build_scope(principal, source.endpoint), source.read_content()
         # The age comes last, because a slow upload makes the request older.
         return KeyedRequest(scope, key, content, age_on_arrival(self._request, key, source.policy))
 

@@ -96,6 +96,7 @@ def read_content(
     kwargs: Mapping[str, Any],
     policy: ResolvedPolicy,
     *,
+    seen: Any = None,
     skip_arguments: Collection[str | None] = (),
     skip_parameters: Collection[str | None] = (),
     suffix: str | None = None,
@@ -106,6 +107,7 @@ def read_content(
     What is skipped chooses a format or a version of the same response, so a retry may change it.
 
     :param args: the positional arguments of the view, and ``kwargs`` the others.
+    :param seen: the request of another framework around ``request``, if ``find_user`` asks that one.
     :param skip_arguments: the names of arguments of the view to skip.
     :param skip_parameters: the names of parameters in the query string to skip.
     :param suffix: the format to skip in the path, such as ``.json``.
@@ -113,10 +115,14 @@ def read_content(
     """
     # The view may obey a header that replaces the method.
     overrides = (request.META[name] for name in _METHOD_OVERRIDES if name in request.META)
+    method, body = " ".join([request.method or "", *overrides]), read_body(request)
+    # The user comes later: the query takes a connection, which a slow upload must not hold.
+    with lend_body(request, request if seen is None else seen):  # A lazy authentication may parse the body only now.
+        principal = find_user() or ""
     return Content(
-        method=" ".join([request.method or "", *overrides]),
-        body=read_body(request),
-        principal=find_user() or "",  # Its query takes a connection, which a slow upload must not hold.
+        method=method,
+        body=body,
+        principal=principal,
         url_kwargs=_read_url(args, kwargs, skip_arguments, _read_path(request, suffix, version)),
         query=remove_parameters(request.META.get("QUERY_STRING", ""), skip_parameters),
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),
