@@ -362,7 +362,7 @@ def _logging_failed_rollback() -> Iterator[None]:
 
 
 def report_after_commits(outcome: RequestOutcome, endpoint: str) -> None:
-    """Report when no transaction is open, because a receiver could break one. They may end in any order."""
+    """Report after the last COMMIT, on whichever database, because a receiver could break a transaction."""
     if alias := find_last_commit():
         transaction.on_commit(partial(report_after_commits, outcome, endpoint), using=alias, robust=True)
     else:
