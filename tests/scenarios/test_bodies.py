@@ -111,7 +111,9 @@ class TestWhoReadsIt:
         handler = Handling(lambda call: Reply(201, len(call.request.stream.read())))
         site.add(viewset(handler, {"scope": lambda request: "a device"}, permission_classes=[], **lazy))
         body, content_type = multipart([("a", "1")], [PAGE])
-        assert site.send(body=body, content_type=content_type).json() == len(body)
+        first, again = (site.send(body=body, content_type=content_type) for _ in range(2))
+        assert first.json() == len(body)
+        assert_replays(again, first)
 
     def test_the_view_after_a_permission_class(self, site):
         class Reads(BasePermission):
