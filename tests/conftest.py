@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 import os
+import re
 import signal
 from collections.abc import Generator, Iterator
 from contextlib import closing
@@ -22,7 +23,7 @@ from django.utils import translation
 
 DATABASE = pytest.StashKey[str]()
 
-TIERS = ("quick", "full", "thorough")
+TIERS = ("quick", "wide", "full", "thorough")
 """Each has the tests of those before it. A test belongs to the first, unless it is marked with the name of another."""
 
 LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "extras": "full"}
@@ -33,7 +34,9 @@ MOST_WORKERS = 4
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=TIERS, default=TIERS[0], help="how much to test (CONTRIBUTING.md); %(default)s")
+    parser.addoption(
+        "--tier", choices=TIERS, help="how much to test: quick by default, wide for the paths that you name"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -41,6 +44,15 @@ def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     config.stash[DATABASE] = describe_database()
+    config.option.tier = config.option.tier or ("wide" if names_tests(config) else "quick")
+
+
+def names_tests(config: pytest.Config) -> bool:
+    return bool(config.args != config.getini("testpaths"))
+
+
+def later_tiers(config: pytest.Config) -> tuple[str, ...]:
+    return TIERS[TIERS.index(config.getoption("tier")) + 1 :]
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
@@ -50,8 +62,7 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     # A few tests that somebody names are done before other processes have started.
-    named = config.args != config.getini("testpaths")
-    return 0 if named else min(os.cpu_count() or 1, MOST_WORKERS)
+    return 0 if names_tests(config) else min(os.cpu_count() or 1, MOST_WORKERS)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -68,19 +79,25 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    first = LATER_FOLDERS.get(collection_path.name) if collection_path.parent == Path(__file__).parent else None
-    return True if first and TIERS.index(first) > TIERS.index(config.getoption("tier")) else None
+    return True if tier_of(collection_path) in later_tiers(config) else None
+
+
+def tier_of(path: Path) -> str | None:
+    """Return the tier of a whole folder or file without importing it, which would take seconds for all of them."""
+    if path.is_dir():
+        return LATER_FOLDERS.get(path.name) if path.parent == Path(__file__).parent else None
+    mark = re.search(rb"^pytestmark = \[?pytest\.mark\.(\w+)", path.read_bytes(), re.MULTILINE)
+    return mark[1].decode() if mark else None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out the tests of later tiers and those of MariaDB, unless somebody asks for one by its id."""
     if any("::" in argument for argument in config.args):
         return
-    later = TIERS[TIERS.index(config.getoption("tier")) + 1 :]
     left_out = [
         item
         for item in items
-        if any(item.get_closest_marker(tier) for tier in later)
+        if any(item.get_closest_marker(tier) for tier in later_tiers(config))
         # The others skip what does not fit their database. These would be skipped everywhere but in CI.
         or (item.get_closest_marker("mariadb") and connection.vendor != "mysql")
     ]

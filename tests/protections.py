@@ -25,7 +25,7 @@ PROJECT = Path(__file__).resolve().parents[1]
 PACKAGE = "django_idempotency"
 NOT_COPIED = shutil.ignore_patterns(".git", ".venv*", ".tox", ".*_cache", "__pycache__", "*.egg-info")
 
-MAY_MISS = {"quick": 2, "full": 2, "thorough": 0}
+MAY_MISS = {"quick": 2, "wide": 2, "full": 2, "thorough": 0}
 """How many of the protections a tier may lose without noticing."""
 
 

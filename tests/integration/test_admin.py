@@ -21,7 +21,7 @@ from tests.support.tables import each
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 
 def sealed(**changes):

@@ -12,6 +12,8 @@ from django.test import override_settings
 from tests.support.laboratory import LaboratoryFile
 from tests.support.records import claim
 
+pytestmark = pytest.mark.wide
+
 LIST = "/admin/django_idempotency/idempotencykey/"
 
 

@@ -25,7 +25,7 @@ LIST = "/admin/django_idempotency/idempotencykey/"
 VIEW = "example_project.payments.views.CardPaymentViewSet:create:POST"
 KEY = "2fdacd49-7b2b-4c6f-9a56-000000000001"
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 
 @pytest.fixture

@@ -27,6 +27,8 @@ from django_idempotency.retention import chunks
 from tests.support.backends import on_both_stores
 from tests.support.keys import new_claim
 
+pytestmark = pytest.mark.wide
+
 
 @pytest.fixture
 def keys(backend, settings):

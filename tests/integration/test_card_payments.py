@@ -45,7 +45,7 @@ PATIENCE = timedelta(seconds=0.3)
 
 
 # COMMIT commits, but for the class that says otherwise.
-pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("quickly_deleted")]
+pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("quickly_deleted")]
 
 
 @pytest.fixture

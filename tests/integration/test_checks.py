@@ -66,6 +66,8 @@ from tests.support.recipes import run_recipe
 from tests.support.tables import each
 from tests.support.walkthrough import REPOSITORY
 
+pytestmark = pytest.mark.wide
+
 LEASED = IdempotencyMode.LEASED
 
 

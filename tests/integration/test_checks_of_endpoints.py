@@ -28,6 +28,8 @@ from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Account
 
+pytestmark = pytest.mark.wide
+
 
 class Form(View):
     def post(self, request):

@@ -17,6 +17,8 @@ from django_idempotency.retention.partitions import read_intervals
 from django_idempotency.storage.connecting import own_connection
 from tests.support.laboratory import LaboratoryFile
 
+pytestmark = pytest.mark.wide
+
 
 def partitions(*arguments):
     """What it prints, and what it fails with."""

@@ -18,6 +18,8 @@ from django_idempotency.signals import RequestOutcome, report
 from django_idempotency.storage.connecting import own_connection
 from tests.support.backends import on_both_stores, on_postgres, on_sqlite
 
+pytestmark = pytest.mark.wide
+
 MINUTE = 29_000_000
 
 

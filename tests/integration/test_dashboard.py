@@ -32,7 +32,7 @@ LIST = f"{APP}idempotencykey/"
 PAGE = f"{LIST}dashboard/"
 STORE = f"{LIST}store/"
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from django_idempotency.checks import check_views
 from django_idempotency.models import IdempotencyKey
 from tests.support.form_urls import Groups
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 PAGES = ["/add/", "/shop/auth/group/add/"]
 

@@ -18,6 +18,8 @@ from tests.support.keys import new_claim
 
 from .test_support_commands import command
 
+pytestmark = pytest.mark.wide
+
 
 @pytest.fixture
 def empty(keys):

@@ -28,6 +28,8 @@ from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
 from django_idempotency.tasks import IdempotentTask
 
+pytestmark = pytest.mark.wide
+
 
 class Worker:
     """A broker in memory, and a worker that takes one message at a time."""

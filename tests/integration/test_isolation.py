@@ -25,6 +25,8 @@ from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.waiting import eventually
 from tests.support.wire import Wire
 
+pytestmark = pytest.mark.wide
+
 SCOPE = "auth.user:5 charge:POST"
 
 

@@ -14,6 +14,8 @@ from django.urls import path
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
 
+pytestmark = pytest.mark.wide
+
 
 class ParentAdmin(IdempotentModelAdmin):
     """As in django-polymorphic, the admin of a parent model calls that of the child."""

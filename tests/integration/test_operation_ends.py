@@ -24,6 +24,8 @@ from tests.support.backends import on_postgres
 from tests.support.keys import CREATED
 from tests.support.workshops import break_connection, commits, taken_over
 
+pytestmark = pytest.mark.wide
+
 # --- the COMMIT of a phase ---
 
 

@@ -31,6 +31,8 @@ from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
 from tests.support.partitions import creating
 
+pytestmark = pytest.mark.wide
+
 DAY = timedelta(days=1)
 PATIENT = 20.0
 

@@ -23,6 +23,8 @@ from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import doctor
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.wide
+
 LOCK_NOT_AVAILABLE = "55P03"
 PATIENT = 20.0  # seconds; nobody waits that long unless something is wrong
 

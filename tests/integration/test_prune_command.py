@@ -17,6 +17,8 @@ from tests.support.keys import Keys, new_claim
 from tests.support.laboratory import LaboratoryFile, empty
 from tests.support.partitions import expire_in, is_there, make_past, past
 
+pytestmark = pytest.mark.wide
+
 
 def prune(*arguments):
     """What it prints, what it prints beside that, and what it fails with."""

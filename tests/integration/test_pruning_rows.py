@@ -16,6 +16,8 @@ from django_idempotency.retention.rules import MARGIN
 from tests.support.keys import Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile, empty
 
+pytestmark = pytest.mark.wide
+
 HOUR = timedelta(hours=1)
 
 

@@ -29,7 +29,7 @@ from example_project.payments.factories import (
 )
 from example_project.payments.models import Charge, LedgerEntry
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 HOUR = timedelta(hours=1)
 
 

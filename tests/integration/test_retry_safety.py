@@ -24,6 +24,8 @@ from example_project.payments.models import Charge, Transfer
 from tests.support.laboratory import LaboratoryFile
 from tests.support.outside import takes_keys
 
+pytestmark = pytest.mark.wide
+
 pytest_plugins = ["django_idempotency.testing.fixtures"]
 
 

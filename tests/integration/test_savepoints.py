@@ -26,6 +26,8 @@ from django_idempotency.storage.transactions import cannot_commit, transaction_o
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
 
+pytestmark = pytest.mark.wide
+
 
 class Bench:
     """A session with a table to write to, and one kind of savepoint."""

@@ -19,6 +19,8 @@ from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.unit.test_documents import json_values
 
+pytestmark = pytest.mark.wide
+
 PARAMETERS = {"amount": 5, "currency": "EUR", "nested": {"b": [1, None], "a": "✓"}}
 RESERVED = Step("reserve", StepKind.PHASE, done=True, result={"id": 7})
 STARTED = Step("authorise", StepKind.CALL, key="a-key", started_at=1.5, sends=1)

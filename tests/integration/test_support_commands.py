@@ -23,6 +23,8 @@ from django_idempotency.retention import chunks
 from tests.support.backends import on_both_stores, on_sqlite
 from tests.support.keys import CREATED, new_claim, rival_of
 
+pytestmark = pytest.mark.wide
+
 SECRET = "4111-1111"
 
 

@@ -11,6 +11,8 @@ from django_idempotency.operations import Unknown
 from django_idempotency.recovery import decisions
 from tests.support.listening import heard
 
+pytestmark = pytest.mark.wide
+
 __all__ = ["heard"]
 
 

@@ -29,6 +29,8 @@ from django_idempotency.http import idempotent_view
 
 from .site import assert_replays, effect, records, rows
 
+pytestmark = pytest.mark.wide
+
 
 def acts(self=None, request=None, *args, **kwargs):
     """The body of a REST framework handler."""

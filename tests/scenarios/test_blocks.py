@@ -18,7 +18,7 @@ from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, raises
 from .ways import Reply, api_class, every_framework, function, viewset
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 def leaves_open(call):

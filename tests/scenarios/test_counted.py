@@ -26,7 +26,7 @@ from .ways import Reply, every_framework, function, viewset
 
 __all__ = ["heard"]
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 @every_framework

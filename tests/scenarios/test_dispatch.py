@@ -19,7 +19,7 @@ from django_idempotency.drf import IdempotencyMixin
 
 from .site import assert_replays, effect, rows
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 def test_a_view_that_is_tried_again_after_an_error_is_protected_again(site, mode):

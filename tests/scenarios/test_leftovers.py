@@ -23,7 +23,7 @@ from example_project.payments.models import Transfer
 from .site import assert_replays, effect, records, rows
 from .ways import Reply, function, viewset
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL keeps cursors")
 
 

@@ -20,7 +20,7 @@ from .site import Handling
 from .table import answers, api_exception, catches_integrity_error, raises, swallows_database_error
 from .ways import every_framework, viewset
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 KEY = "key-of-ann-4711"
 FORM = "application/x-www-form-urlencoded"

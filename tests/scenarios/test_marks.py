@@ -16,7 +16,7 @@ from django_idempotency.models import IdempotencyKey
 
 from .site import assert_replays, problem, records
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 class GroupSerializer(ModelSerializer[Group]):

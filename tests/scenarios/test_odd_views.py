@@ -24,7 +24,7 @@ from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, raises
 from .ways import Reply, api_class, every_framework, viewset
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
 
 class TestMethods:

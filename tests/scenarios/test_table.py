@@ -98,6 +98,7 @@ def test_where_transactions_matter(committed, site, case, in_atomic_requests, wa
                 Run(site, given, way, mode).walk()
 
 
+@pytest.mark.wide
 @pytest.mark.django_db
 def test_inside_a_test_case(site, case, mode):
     for given in possible(itertools.chain(*TABLE.values()), viewset):
