@@ -12,7 +12,7 @@ from django.utils.decorators import method_decorator
 from rest_framework.views import APIView
 
 from ..core.policy import IdempotencyPolicy, build_policy
-from ..http.validation import ASYNC_REST
+from ..http.validation import ASYNC_REST, is_ninja_operation
 from .mixin import IdempotencyMixin
 from .policies import Mark, require_in_force
 
@@ -57,7 +57,7 @@ def _mark(handler: Any, mark: Mark) -> Any:
         )
     if not callable(handler):
         raise TypeError(f"@idempotent protects handlers, and {handler!r} is not callable.")
-    if hasattr(handler, "_ninja_operation"):
+    if is_ninja_operation(handler):
         raise TypeError("This is an operation of Django Ninja. Use idempotent from django_idempotency.ninja.")
     if iscoroutinefunction(handler):
         raise TypeError(ASYNC_REST)

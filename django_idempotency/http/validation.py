@@ -77,7 +77,7 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
         cls = layer if isinstance(layer, type) else class_of(layer)
         if hasattr(cls, "authentication_classes"):
             raise TypeError(ASYNC_REST if getattr(cls, "view_is_async", False) else _REST)
-        if _is_ninja_operation(layer):
+        if is_ninja_operation(layer):
             raise TypeError(
                 "This is an operation of Django Ninja, which authenticates its caller in its own run. "
                 "Use idempotent from django_idempotency.ninja, below @api.post(...)."
@@ -96,7 +96,8 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
         )
 
 
-def _is_ninja_operation(layer: Any) -> bool:
+def is_ninja_operation(layer: Any) -> bool:
+    """Return ``True`` for an operation of Django Ninja or a route of Ninja Extra, ``False`` otherwise."""
     # Ninja is not imported for this, because it is an extra. Its views are functions, or methods of operations.
     owners = (layer, *type(getattr(layer, "__self__", None)).__mro__)
     is_declared = any(own_attribute(layer, name) for name in ("_ninja_operation", "OPERATION_ENDPOINT_KEY"))

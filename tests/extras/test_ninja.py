@@ -448,6 +448,13 @@ def new():
     return acts
 
 
+def routed():
+    """A function with the mark that ``@http_post`` of Django Ninja Extra leaves on it."""
+    function = new()
+    function.OPERATION_ENDPOINT_KEY = True
+    return function
+
+
 REFUSED = {
     "an asynchronous stream": (lambda api: idempotent(stream), "cannot be recorded"),
     "a lambda": (lambda api: idempotent(lambda request: None), "endpoint="),
@@ -474,6 +481,9 @@ REFUSED = {
         lambda api: api.post("/")(new()) and idempotent_view(endpoint="pay")(api.urls[0][-2].callback),
         "django_idempotency.ninja",
     ),
+    "above a route of Ninja Extra": (lambda api: idempotent(routed()), "Ninja Extra, which cannot be protected"),
+    "idempotent_view above such a route": (lambda api: idempotent_view(routed()), "django_idempotency.ninja"),
+    "that of the REST framework above such a route": (lambda api: drf.idempotent(routed()), "django_idempotency.ninja"),
     "an unknown field": (lambda api: idempotent(scop=len), "Did you mean 'scope'"),
 }
 
