@@ -76,18 +76,14 @@ def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
         return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
 
 
-@as_text.register
-def _(form: BaseForm) -> str:
-    if not form.is_bound:
-        return str(form)
-    # Its text would validate it, and a view that then narrows its choices would find it valid.
-    values = {name: field.get_bound_field(form, name).value() for name, field in form.fields.items()}
-    return as_text([type(form), values])
-
-
-@as_text.register
-def _(formset: BaseFormSet) -> str:  # type: ignore[type-arg]
-    return as_text(formset.forms)
+@as_text.register(BaseForm)
+@as_text.register(BaseFormSet)
+def _(form: object) -> str:
+    # A form keeps what it has validated or built. A view that then narrows its choices would do so in vain.
+    raise ImproperlyConfigured(
+        f"The view gets the form {type(form).__qualname__}, which cannot be compared with that of a retry. Put the "
+        "protection above the decorator that builds the form, or build it in the view."
+    )
 
 
 @as_text.register

@@ -14,7 +14,6 @@ import pytest
 from django import forms
 from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured
-from django.http import QueryDict
 from django.test import RequestFactory
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
@@ -98,26 +97,10 @@ def test_a_row_without_a_key_is_compared_by_the_fields_that_are_the_same_for_a_r
     assert one == again != other, "although each has another date_joined"
 
 
-def test_a_bound_form_is_compared_by_its_fields_and_left_for_the_view_to_validate():
-    class Transfer(forms.Form):
-        account = forms.ChoiceField(choices={"own": "", "foreign": ""})
-
-    sent = ("account=foreign&sent_at=1", "account=foreign&sent_at=2", "account=own")
-    bound = [Transfer(QueryDict(data)) for data in sent]
-    one, again, other = (arguments_as_text({"form": form}) for form in bound)
-    assert one == again != other
-    bound[0].fields["account"].choices = {"own": ""}
-    assert not bound[0].is_valid()
-
-
-def test_a_disabled_field_of_a_formset_counts_by_its_initial_value():
-    class Payment(forms.Form):
-        currency = forms.CharField(disabled=True)
-
-    data = {"form-TOTAL_FORMS": "1", "form-INITIAL_FORMS": "1"}
-    bound = (forms.formset_factory(Payment)(data, initial=[{"currency": each}]) for each in ("EUR", "EUR", "USD"))
-    one, again, other = (arguments_as_text({"forms": each}) for each in bound)
-    assert one == again != other
+@each("form", [forms.Form({}), forms.formset_factory(forms.Form)({})])
+def test_a_form_is_refused_as_an_argument(form):
+    with pytest.raises(ImproperlyConfigured, match="above the decorator that builds the form"):
+        arguments_as_text({"form": form})
 
 
 class Shop:
