@@ -210,7 +210,7 @@ class Content:
     method: str
     principal: str
     body: Body
-    url_kwargs: Mapping[str, str] = field(default_factory=dict)
+    url_kwargs: Mapping[str, str] = field(default_factory=dict, repr=False)
     query: str = field(default="", repr=False)
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     handler: str = ""

@@ -221,6 +221,16 @@ def test_nor_does_a_report_show_the_api_key_of_a_user_who_cannot_be_looked_up(rf
     assert SECRET.format(7) not in shown
 
 
+def test_nor_does_a_report_show_what_a_decorator_passes_to_the_view(site):
+    view = function(Handling(answers()), {"using": lambda scope: {}[scope]})
+    card = "4242" * 4  # without spaces, at which a report may break the line
+    site.add(lambda request: view(request, parsed={"card": card}))
+    frames = ExceptionReporter(None, *site.send().exc_info).get_traceback_data()["frames"]
+    contents = [text for frame in frames for _, text in frame["vars"] if "Content(" in text]
+    assert contents
+    assert card not in "".join(contents)
+
+
 def test_nor_does_a_report_show_a_request_for_which_the_disk_has_no_room(rf, settings):
     settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.FILE_UPLOAD_TEMP_DIR = 1, "/no/such/folder"
     with pytest.raises(RuntimeError, match="temporary file") as raised:
