@@ -179,6 +179,8 @@ class _OperationSource(KeySource):
         if self._has_set_user() and (self.policy.scope is by_user or has_doubtful_user(self.request)):
             return by_user(self.request)  # A user without a permanent id is refused: others may have the same API key.
         user = self._find_returned_user()
+        if user is None and self._has_nameless_user():
+            return None  # The same, if a middleware has set that user.
         auth = getattr(self.request, "auth", None)  # Not earlier: if the user fails, the error report would show it.
         return user or by_credential(SimpleNamespace(user=auth, auth=auth))
 
@@ -194,6 +196,12 @@ class _OperationSource(KeySource):
         """Return ``True`` if the authentication has put a user into ``request.user``, ``False`` otherwise."""
         user = getattr(self.request, "user", None)
         return user is not self.user_before and bool(getattr(user, "is_authenticated", False))
+
+    def _has_nameless_user(self) -> bool:
+        """Return ``True`` if ``request.user`` should count and has no permanent id, ``False`` otherwise."""
+        if self.policy.scope is by_user and getattr(getattr(self.request, "user", None), "is_authenticated", False):
+            return by_user(self.request) is None
+        return has_doubtful_user(self.request)
 
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""

@@ -596,6 +596,24 @@ def test_a_user_without_a_permanent_id_is_refused_although_there_is_an_api_key(s
     assert (problem(site.send(to="/api/pay", body={"amount": 5}, user=None)), rows()) == ("anonymous-scope", 0)
 
 
+@pytest.mark.parametrize("scope", GENERIC)
+def test_so_is_one_that_a_middleware_has_set(site, settings, scope):
+    settings.IDEMPOTENCY = {"SCOPE": scope}
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.set_member"]
+    api, publish = add_api(site, auth=lambda request: "a key that all members of a partner use")
+    add_payments(api)
+    publish()
+    assert (problem(site.send(to="/api/pay", body={"amount": 5}, user=None)), rows()) == ("anonymous-scope", 0)
+
+
+def set_member(get_response):
+    def middleware(request):
+        request.user = Member()
+        return get_response(request)
+
+    return middleware
+
+
 def test_the_report_of_a_user_who_cannot_be_looked_up_shows_no_api_key(site):
     def authenticate(request):
         request.user = SimpleLazyObject(lambda: 1 / 0)
