@@ -111,11 +111,19 @@ class TransactionalClaim(Claim):
     def _notice_marks(self) -> None:
         self._marked |= {each.alias for each in self.transactions.connections if cannot_commit(each)}
 
-    def before_rendering(self) -> None:
+    def before_rendering(self, exception: BaseException | None) -> None:
         self._notice_marks()
-        self._was_broken = cannot_commit(self.block.connection)
+        self._was_broken = self._must_undo(exception)
         if self._was_broken:
             self.undo()
+        elif self.transactions.any_is_broken():
+            self._notice_trouble()
+            self.transactions.begin_others_again(self.store.alias)
+
+    def _must_undo(self, exception: BaseException | None) -> bool:
+        """Return ``True`` if a broken transaction takes the writes in all databases with it, ``False`` otherwise."""
+        # After an exception, those of the view are undone already. What its handler has written here may stay.
+        return cannot_commit(self.block.connection) or (exception is None and self.transactions.any_is_broken())
 
     def _finish(self, result: HandlerResult) -> None:
         try:
@@ -203,7 +211,7 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: the session of the database has ended, which has undone the writes of the view.
         """
         self._notice_trouble()
-        is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
+        is_broken = self._must_undo(result.exception)  # perhaps by the rendering
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         self._require_session()  # A project may turn any error into a 400, which clients do not retry.
         self._require_unbroken(result)
@@ -214,8 +222,7 @@ class TransactionalClaim(Claim):
             decision = Decision.RELEASE
         if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
             return None
-        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
-        if is_broken or (result.exception is None and self.transactions.any_is_broken()):
+        if is_broken:
             self.undo_writes()
         response = result.record()
         self._notice_trouble()

@@ -59,6 +59,20 @@ def test_a_form_that_is_shown_again_with_errors_leaves_the_key_free(site, mode, 
     assert rows() == 1
 
 
+@pytest.mark.wide
+def test_a_page_with_errors_that_rolls_back_another_database_leaves_the_key_free(site, in_atomic_requests, other, mode):
+    def order(request):
+        form = Order(request.POST)
+        effect()
+        transaction.set_rollback(not form.is_valid(), using=other)
+        return page(request, form, transfers=Transfer.objects.using(other))
+
+    in_atomic_requests(True, other)
+    site.add(idempotent_view(mode=mode, endpoint="order")(order))
+    assert (site.send(body=b"amount=ten", content_type=FORM).status_code, rows(), records()) == (200, 0, 0)
+    assert (site.send(body=b"amount=10", content_type=FORM).status_code, rows(), records()) == (200, 1, 1)
+
+
 def test_a_view_in_phased_mode_may_show_it_before_its_operation(site):
     def order(request):
         form = Order(request.POST)
