@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import codecs
+import csv
 import io
 import json
 import time
@@ -14,10 +16,12 @@ from django.db import connection
 from django.http import UnreadablePostError
 from django.test import RequestFactory
 from rest_framework.authentication import BaseAuthentication
+from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission, IsAuthenticated
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.fingerprint import Content, fingerprint
+from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
 from django_idempotency.keys import from_body, from_header
 from tests.support.multipart import multipart
@@ -113,6 +117,24 @@ class TestWhoReadsIt:
         body, content_type = multipart([("a", "1")], [PAGE])
         first, again = (site.send(body=body, content_type=content_type) for _ in range(2))
         assert first.json() == len(body)
+        assert_replays(again, first)
+
+    def test_the_view_after_an_override_of_the_fingerprint_has_begun_a_lazy_parser(self, site):
+        class Lazy(BaseParser):
+            media_type = "text/csv"
+
+            def parse(self, stream, *args, **kwargs):
+                return csv.DictReader(codecs.iterdecode(stream, "utf-8"))
+
+        def compare(view, request, policy):
+            content = IdempotencyMixin.get_idempotency_fingerprint(view, request, policy)
+            assert request.data.fieldnames == ["amount"]
+            return content
+
+        handler = Handling(lambda call: Reply(201, [row["amount"] for row in call.data]))
+        site.add(viewset(handler, {}, parser_classes=[Lazy], get_idempotency_fingerprint=compare))
+        first, again = (site.send(body=b"amount\n1\n2\n", content_type="text/csv") for _ in range(2))
+        assert first.json() == ["1", "2"]
         assert_replays(again, first)
 
     def test_the_view_after_a_permission_class(self, site):
