@@ -111,19 +111,11 @@ class TransactionalClaim(Claim):
     def _notice_marks(self) -> None:
         self._marked |= {each.alias for each in self.transactions.connections if cannot_commit(each)}
 
-    def before_rendering(self, exception: BaseException | None) -> None:
+    def before_rendering(self) -> None:
         self._notice_marks()
-        self._was_broken = self._must_undo(exception)
+        self._was_broken = cannot_commit(self.block.connection)
         if self._was_broken:
             self.undo()
-        elif self.transactions.any_is_broken():
-            self._notice_trouble()
-            self.transactions.begin_others_again(self.store.alias)
-
-    def _must_undo(self, exception: BaseException | None) -> bool:
-        """Return ``True`` if a broken transaction takes the writes in all databases with it, ``False`` otherwise."""
-        # After an exception, those of the view are undone already. What its handler has written here may stay.
-        return cannot_commit(self.block.connection) or (exception is None and self.transactions.any_is_broken())
 
     def _finish(self, result: HandlerResult) -> None:
         try:
@@ -211,7 +203,9 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: the session of the database has ended, which has undone the writes of the view.
         """
         self._notice_trouble()
-        is_broken = self._must_undo(result.exception)  # perhaps by the rendering
+        is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
+        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
+        is_broken |= result.exception is None and self.transactions.any_is_broken()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         self._require_session()  # A project may turn any error into a 400, which clients do not retry.
         self._require_unbroken(result)
@@ -224,6 +218,7 @@ class TransactionalClaim(Claim):
             return None
         if is_broken:
             self.undo_writes()
+            self.resets.repeat()
         response = result.record()
         self._notice_trouble()
         self._require_session()

@@ -128,11 +128,8 @@ class Claim:
         """Undo what a handler that raised an exception has written, so that the exception handler can use the
         transaction."""
 
-    def before_rendering(self, exception: BaseException | None) -> None:
-        """Repair broken transactions, because rendering the response may query the databases.
-
-        :param exception: what the handler raised, if an exception handler has made the response of it.
-        """
+    def before_rendering(self) -> None:
+        """Repair a broken transaction, because rendering the response may query the database."""
 
     def stop_renewal(self) -> None:
         """Stop renewing the lease, before the owner writes to the same row."""

@@ -252,7 +252,7 @@ class Exchange:
             self._report_unprotected(report_after_commits)
             return response
         hit_failpoint("after_effect")
-        self._claim.before_rendering(exception)
+        self._claim.before_rendering()
         # Not later, because a template validates the other forms.
         have_errors = [*find_form_errors(self._request, response)]
         render = None if capture_unrendered else getattr(response, "render", None)

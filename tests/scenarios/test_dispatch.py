@@ -17,7 +17,7 @@ from rest_framework.viewsets import ViewSet
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 
-from .site import assert_replays, effect, rows
+from .site import assert_replays, effect, records, rows
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
@@ -209,6 +209,29 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
             site.send(body={"reset": reset, "is_broken": is_broken})
             cursor.execute("SHOW shop.tenant; RESET shop.tenant")
             assert cursor.fetchone() == ("",)
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_so_does_one_that_is_undone_with_the_writes_of_a_recorded_refusal(site, mode, other, in_atomic_requests):
+    class Charge(IdempotencyMixin, APIView):
+        idempotency_policy = IdempotencyPolicy(mode=mode)
+
+        def post(self, request):
+            effect()
+            transaction.set_rollback(True, using=other)
+            return Response({}, status=409)
+
+        def finalize_response(self, request, response):
+            cursor.execute("RESET shop.tenant")
+            return super().finalize_response(request, response)
+
+    in_atomic_requests(True, other)
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        cursor.execute("SET shop.tenant = 'acme'")
+        status = site.send().status_code
+        cursor.execute("SHOW shop.tenant; RESET shop.tenant")
+        assert (status, rows(), records(), cursor.fetchone()) == (409, 0, 1, ("",))
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")

@@ -65,7 +65,7 @@ def test_a_page_with_errors_that_rolls_back_another_database_leaves_the_key_free
         form = Order(request.POST)
         effect()
         transaction.set_rollback(not form.is_valid(), using=other)
-        return page(request, form, transfers=Transfer.objects.using(other))
+        return page(request, form)
 
     in_atomic_requests(True, other)
     site.add(idempotent_view(mode=mode, endpoint="order")(order))

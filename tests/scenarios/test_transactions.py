@@ -515,28 +515,6 @@ class TestSeveralDatabases:
         assert (first.status_code, rows()) == (402, 0)
         monkeypatch.undo()
 
-    @pytest.mark.wide
-    def test_a_renderer_may_query_the_one_that_an_exception_has_marked(self, site, in_atomic_requests, other, mode):
-        class Envelope(JSONRenderer):
-            def render(self, data, *args, **kwargs):
-                return super().render({"notices": Transfer.objects.using(other).count()}, *args, **kwargs)
-
-        def audit(error, context):
-            effect("audit")
-            return exception_handler(error, context)
-
-        def handle(call):
-            self.both(201)(call)
-            raise api_exception(402)
-
-        in_atomic_requests(True, other)
-        members = {"renderer_classes": [Envelope], "get_exception_handler": lambda view: audit}
-        site.add(viewset(Handling(handle), {"mode": mode}, **members))
-        first = site.send()
-        assert (first.status_code, first.json()) == (402, {"notices": 0})
-        assert_replays(site.send(), first)
-        assert [row.memo for row in Transfer.objects.all()] == ["audit"]
-
     @pytest.mark.full
     def test_a_refusal_commits_nothing_if_one_of_them_can_only_roll_back(self, site, in_atomic_requests, other, mode):
         def handle(call):
