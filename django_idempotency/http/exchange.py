@@ -70,8 +70,8 @@ class KeySource:
     request: Any
     policy: ResolvedPolicy
     endpoint: str
-    args: tuple[Any, ...] = ()
-    kwargs: Mapping[str, Any] = field(default_factory=dict)
+    args: tuple[Any, ...] = field(default=(), repr=False)
+    kwargs: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     def read_key(self) -> str | None:
         return read_key(self.request, self.policy.key)
