@@ -20,7 +20,7 @@ from ninja.operation import Operation
 
 from ..claims.transactions import RequestTransactions
 from ..conf import current
-from ..core.errors import IdempotencyError
+from ..core.errors import AnonymousScope, IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy
 from ..core.scope import endpoint_name
@@ -179,8 +179,6 @@ class _OperationSource(KeySource):
         if self._has_set_user() and (self.policy.scope is by_user or has_doubtful_user(self.request)):
             return by_user(self.request)  # A user without a permanent id is refused: others may have the same API key.
         user = self._find_returned_user()
-        if user is None and self._has_nameless_user():
-            return None  # The same, if a middleware has set that user.
         auth = getattr(self.request, "auth", None)  # Not earlier: if the user fails, the error report would show it.
         return user or by_credential(SimpleNamespace(user=auth, auth=auth))
 
@@ -189,19 +187,24 @@ class _OperationSource(KeySource):
         return read_content(self.request, self._find_any_user, (), self.kwargs, self.policy)
 
     def _find_any_user(self) -> str | None:
-        """The authentication may have let in the user of the session, and have returned their company."""
-        return self._find_returned_user() or by_user(self.request)
+        """The authentication may have let in the user of the session, and have returned their company.
+
+        :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
+        """
+        user = self._find_returned_user() or by_user(self.request)
+        if user is None and self._should_have_named_user():
+            raise AnonymousScope
+        return user
+
+    def _should_have_named_user(self) -> bool:
+        if self.policy.scope is by_user:
+            return bool(getattr(getattr(self.request, "user", None), "is_authenticated", False))
+        return self.policy.scope in GENERIC and has_doubtful_user(self.request)
 
     def _has_set_user(self) -> bool:
         """Return ``True`` if the authentication has put a user into ``request.user``, ``False`` otherwise."""
         user = getattr(self.request, "user", None)
         return user is not self.user_before and bool(getattr(user, "is_authenticated", False))
-
-    def _has_nameless_user(self) -> bool:
-        """Return ``True`` if ``request.user`` should count and has no permanent id, ``False`` otherwise."""
-        if self.policy.scope is by_user and getattr(getattr(self.request, "user", None), "is_authenticated", False):
-            return by_user(self.request) is None
-        return has_doubtful_user(self.request)
 
     def _find_returned_user(self) -> str | None:
         """If the authentication has only let the caller in, return the user of the session."""

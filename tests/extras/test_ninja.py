@@ -606,6 +606,28 @@ def test_so_is_one_that_a_middleware_has_set(site, settings, scope):
     assert (problem(site.send(to="/api/pay", body={"amount": 5}, user=None)), rows()) == ("anonymous-scope", 0)
 
 
+def test_a_lazy_user_of_a_middleware_does_not_replace_the_api_key_in_the_scope(site, settings):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.set_lazy_user"]
+    api, publish = add_api(site, auth=lambda request: request.headers["X-Key"])
+    add_payments(api)
+    publish()
+    for partner in ("acme", "globex", "acme"):
+        assert site.send(to="/api/pay", body={"amount": 5}, headers={"X-Key": partner}, user=None).status_code == 200
+    assert rows() == 2
+
+
+def set_lazy_user(get_response):
+    def middleware(request):
+        def authenticate():  # as the REST framework does
+            request.auth = "the token of a gateway"
+            return User(pk=7)
+
+        request.user = SimpleLazyObject(authenticate)
+        return get_response(request)
+
+    return middleware
+
+
 def set_member(get_response):
     def middleware(request):
         request.user = Member()
