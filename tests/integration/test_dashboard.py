@@ -89,7 +89,7 @@ def test_where_nothing_is_wrong_it_says_so(viewer):
     page = viewer.get(PAGE)
     assert "Nothing needs you" in text(page)
     assert "None was found." in text(viewer.get(page.context["search_url"]))
-    assert "Nothing was counted in this time." in text(page)
+    assert "This page has no requests for this time. It leaves out" in text(page)
     assert page.context["databases"] == [], "one is no choice"
 
 

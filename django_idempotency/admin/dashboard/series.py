@@ -20,7 +20,7 @@ ANSWERED = frozenset(
         RequestOutcome.MISMATCH.value,
     }
 )
-"""Each request whose key was looked up is counted under exactly one of these outcomes."""
+"""Each request whose key was looked up, and that was not late, is counted under exactly one of these outcomes."""
 
 _MINUTE, _HOUR = 60, 3600
 
