@@ -82,7 +82,7 @@ def _(form: object) -> str:
     # A form keeps what it has validated or built. A view that then narrows its choices would do so in vain.
     raise ImproperlyConfigured(
         f"The view gets the form {type(form).__qualname__}, which cannot be compared with that of a retry. Put the "
-        "protection above the decorator that builds the form, or build it in the view."
+        "protection above the code that builds the form, or build it in the view."
     )
 
 

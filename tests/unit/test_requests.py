@@ -99,7 +99,7 @@ def test_a_row_without_a_key_is_compared_by_the_fields_that_are_the_same_for_a_r
 
 @each("form", [forms.Form({}), forms.formset_factory(forms.Form)({})])
 def test_a_form_is_refused_as_an_argument(form):
-    with pytest.raises(ImproperlyConfigured, match="above the decorator that builds the form"):
+    with pytest.raises(ImproperlyConfigured, match="above the code that builds the form"):
         arguments_as_text({"form": form})
 
 
