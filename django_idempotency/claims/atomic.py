@@ -218,7 +218,8 @@ class TransactionalClaim(Claim):
             return None
         if is_broken:
             self.undo_writes()
-            self.resets.repeat()
+        if is_broken or self._was_broken:
+            self.resets.repeat()  # They were undone with the writes.
         response = result.record()
         self._notice_trouble()
         self._require_session()

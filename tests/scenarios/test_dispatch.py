@@ -212,17 +212,18 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-def test_so_does_one_that_is_undone_with_the_writes_of_a_recorded_refusal(site, mode, other, in_atomic_requests):
+@pytest.mark.parametrize("marked", ["default", "other"])
+def test_so_does_one_that_is_undone_with_a_recorded_refusal(site, mode, other, in_atomic_requests, marked):
     class Charge(IdempotencyMixin, APIView):
         idempotency_policy = IdempotencyPolicy(mode=mode)
 
         def post(self, request):
             effect()
-            transaction.set_rollback(True, using=other)
             return Response({}, status=409)
 
         def finalize_response(self, request, response):
             cursor.execute("RESET shop.tenant")
+            transaction.set_rollback(True, using=marked)
             return super().finalize_response(request, response)
 
     in_atomic_requests(True, other)
