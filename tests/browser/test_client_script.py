@@ -19,8 +19,9 @@ KY = "ky@2.2.0"
 @pytest.fixture(scope="module")
 def opened(django_db_setup, django_db_blocker, tmp_path_factory):
     folder = tmp_path_factory.mktemp("npm")
-    install = [find_program("npm"), "install", "--ignore-scripts", "--no-audit", "--prefix", folder, KY]
-    subprocess.run(install, check=True)
+    # Not by --prefix, with which npm misses its global settings, such as the certificates of a proxy.
+    (folder / "package.json").write_text("{}")
+    subprocess.run([find_program("npm"), "install", "--ignore-scripts", "--no-audit", KY], cwd=folder, check=True)
     environment = {"ROOT_URLCONF": "tests.support.script_urls", "KY_FOLDER": str(folder / "node_modules/ky")}
     with (
         django_db_blocker.unblock(),
