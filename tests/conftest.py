@@ -84,7 +84,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def tier_of(path: Path) -> str | None:
     """Return the tier of a whole folder or file without importing it, which would take seconds for all of them."""
-    if path.is_dir():
+    if not path.is_file():
         return LATER_FOLDERS.get(path.name) if path.parent == Path(__file__).parent else None
     mark = re.search(rb"^pytestmark = \[?pytest\.mark\.(\w+)", path.read_bytes(), re.MULTILINE)
     return mark[1].decode() if mark else None
