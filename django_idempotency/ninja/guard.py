@@ -176,7 +176,7 @@ class _OperationSource(KeySource):
         """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
         if self.policy.scope not in GENERIC:
             return super().read_principal()
-        if self._has_set_user() and (self.policy.scope is by_user or has_doubtful_user(self.request)):
+        if self._has_set_user() and self._needs_id_of_user():
             return by_user(self.request)  # A user without a permanent id is refused: others may have the same API key.
         user = self._find_returned_user()
         auth = getattr(self.request, "auth", None)  # Not earlier: if the user fails, the error report would show it.
@@ -192,11 +192,12 @@ class _OperationSource(KeySource):
         :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
         """
         user = self._find_returned_user() or by_user(self.request)
-        if user is None and self._should_have_named_user():
+        if user is None and self._needs_id_of_user():
             raise AnonymousScope
         return user
 
-    def _should_have_named_user(self) -> bool:
+    def _needs_id_of_user(self) -> bool:
+        """Return ``True`` if ``request.user`` is refused without a permanent id, ``False`` otherwise."""
         if self.policy.scope is by_user:
             return bool(getattr(getattr(self.request, "user", None), "is_authenticated", False))
         return self.policy.scope in GENERIC and has_doubtful_user(self.request)
