@@ -69,10 +69,13 @@ class Resets:
         return result
 
     def _read(self, connection: Any, sql: Any, params: Any) -> None:
+        from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
+        from psycopg.sql import Composable
+
+        if isinstance(sql, Composable):
+            sql = sql.as_string(connection.connection)
         if not isinstance(sql, str) or not _SETTING.search(sql):
             return
-        from psycopg import ClientCursor  # Not a cursor of Django, for which django-tenants would send a SET.
-
         statements = ClientCursor(connection.connection).mogrify(sql, params).strip().removesuffix(";").split(";")
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]

@@ -9,6 +9,7 @@ from django.db import IntegrityError, connection, transaction
 from django.http import HttpResponse
 from django.utils.decorators import method_decorator
 from django.views.decorators.cache import never_cache
+from psycopg.sql import SQL, Identifier
 from rest_framework.permissions import BasePermission
 from rest_framework.response import Response
 from rest_framework.views import APIView
@@ -194,19 +195,20 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
             return Response({}, status=400)
 
         def finalize_response(self, request, response):
-            cursor.execute(*request.data["reset"])
+            cursor.execute(*reset)
             return super().finalize_response(request, response)
 
     for reset, is_broken in (
         (["SET shop.tenant TO DEFAULT;"], False),
         (["RESET ROLE; SET shop.tenant = %s", [""]], False),
         (["SELECT set_config(%s, %s, false)", ["shop.tenant", None]], False),
+        ([SQL("RESET {}").format(Identifier("shop", "tenant"))], False),
         (["RESET shop.tenant"], True),
     ):
-        with case(reset[0]), connection.cursor() as cursor:
+        with case(str(reset[0])), connection.cursor() as cursor:
             site.add(Charge.as_view())
             cursor.execute("SET shop.tenant = 'acme'")
-            site.send(body={"reset": reset, "is_broken": is_broken})
+            site.send(body={"is_broken": is_broken})
             cursor.execute("SHOW shop.tenant; RESET shop.tenant")
             assert cursor.fetchone() == ("",)
 
@@ -236,7 +238,8 @@ def test_so_does_one_that_is_undone_with_a_recorded_refusal(site, mode, other, i
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site):
+@pytest.mark.parametrize("statement", [str, SQL])
+def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site, statement):
     """After RESET ROLE, the connection would have more rights than before."""
 
     class Charge(IdempotencyMixin, APIView):
@@ -245,7 +248,7 @@ def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site):
 
         def finalize_response(self, request, response):
             cursor.execute("RESET shop.role")
-            cursor.execute("SET shop.role = 'limited'")
+            cursor.execute(statement("SET shop.role = 'limited'"))
             return super().finalize_response(request, response)
 
     site.add(Charge.as_view())
