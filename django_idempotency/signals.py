@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from uuid import UUID
 
 from django.dispatch import Signal
 
 from .core.request_outcomes import RequestOutcome
+
+logger = logging.getLogger("django_idempotency")
 
 counted = Signal(use_caching=True)
 """Sent for each outcome. The sender is the outcome, so a receiver can connect to a single one.
@@ -30,7 +33,10 @@ def report(
     using: str | None = None,
     age: float | None = None,
 ) -> None:
-    counted.send_robust(outcome, outcome=outcome, endpoint=endpoint, record_id=record_id, using=using, age=age)
+    try:
+        counted.send_robust(outcome, outcome=outcome, endpoint=endpoint, record_id=record_id, using=using, age=age)
+    except AttributeError:  # Django cannot log the error of a receiver without a name, such as a partial.
+        logger.exception("A receiver of the signal counted has failed, and those after it were not called.")
 
 
 __all__ = ["RequestOutcome", "counted"]

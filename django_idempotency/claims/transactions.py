@@ -361,10 +361,13 @@ def _logging_failed_rollback() -> Iterator[None]:
 # --- hooks of on_commit ---
 
 
-def report_after_commits(outcome: RequestOutcome, endpoint: str) -> None:
-    """Report after the last COMMIT, on whichever database, because a receiver could break a transaction."""
-    if alias := find_last_commit():
-        transaction.on_commit(partial(report_after_commits, outcome, endpoint), using=alias, robust=True)
+def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | None = None) -> None:
+    """Report after the last COMMIT, on whichever database, because a receiver could break a transaction.
+
+    :param awaited: the alias whose hook this is. A test that runs hooks without a COMMIT would repeat it for ever.
+    """
+    if (alias := find_last_commit()) and alias != awaited:
+        transaction.on_commit(partial(report_after_commits, outcome, endpoint, alias), using=alias, robust=True)
     else:
         report(outcome, endpoint)
 

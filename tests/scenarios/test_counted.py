@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 from datetime import timedelta
+from functools import partial
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
@@ -152,6 +154,27 @@ def test_a_receiver_that_raises_is_logged_and_changes_nothing(site, heard, caplo
     assert heard.take() == ["new", "replayed"]
     logged = [each for each in caplog.records if each.name == "django.dispatch"]
     assert len(logged) == 2
+
+
+def test_so_is_a_receiver_without_a_name(site, caplog):
+    fail = partial(Mock(side_effect=RuntimeError("a receiver of the project's")))
+    signals.counted.connect(fail)
+    try:
+        site.add(viewset(Handling(answers()), {}))
+        assert [site.send().status_code for _ in range(2)] == [201, 201]
+    finally:
+        signals.counted.disconnect(fail)
+    assert (rows(), caplog.text.count("RuntimeError: a receiver of the project's")) == (1, 2)
+
+
+def test_a_test_may_run_the_hooks_of_a_transaction_that_stays_open(site):
+    """``captureOnCommitCallbacks`` also runs each hook that a hook adds, so it would never end."""
+    site.add(viewset(Handling(answers()), {"required": False}))
+    with transaction.atomic():
+        site.send(key=None)
+        _, hook, _ = connection.run_on_commit.pop()
+        hook()
+        assert connection.run_on_commit == []
 
 
 def test_a_receiver_may_query_even_badly(site, mode):
