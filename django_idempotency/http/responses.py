@@ -170,6 +170,7 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
             add_vary(replaced, value)
         else:
             replaced[name] = value
+    replaced.cookies.update(new.cookies)
     _set_url(replaced)
     if REPLAYED in new and type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
         return _convert(replaced, type(new))

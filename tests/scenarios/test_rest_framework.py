@@ -182,12 +182,15 @@ class TestEnvelopes:
 
     def test_a_project_can_answer_for_us(self, site):
         def answer(view, error):
-            return HttpResponse(json.dumps({"code": error.slug}), status=418, content_type="application/vnd.shop+json")
+            own = HttpResponse(json.dumps({"code": error.slug}), status=418, content_type="application/vnd.shop+json")
+            own.set_cookie("refused", error.slug)
+            return own
 
         site.add(viewset(Handling(answers()), {}, get_idempotency_error_response=answer))
         response = site.send(None)
         assert (response.status_code, response.json()) == (418, {"code": "missing-key"})
         assert response.headers["Content-Type"] == "application/vnd.shop+json"
+        assert response.cookies["refused"].value == "missing-key"
         assert "Idempotent-Replayed" not in response.headers
 
 
