@@ -27,6 +27,8 @@ from django_idempotency.retention.rules import Attachment, Partition, plan_actio
 from django_idempotency.storage.base import NEVER
 from tests.support.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
 
+from .test_support_commands import command
+
 APP = "/admin/django_idempotency/"
 LIST = f"{APP}idempotencykey/"
 PAGE = f"{LIST}dashboard/"
@@ -115,6 +117,14 @@ class TestClaims:
         for state in ("needs_review", "held", "stale"):
             listed = viewer.get(LIST, {"state": state}).context["cl"].result_count
             assert listed == (2 if state == "needs_review" else 1), state
+
+    def test_one_whose_lease_has_just_expired_is_stale_neither_here_nor_in_status(self, viewer, settings):
+        settings.IDEMPOTENCY = {"STALE_AFTER": timedelta(minutes=10)}
+        stale()
+        claim(lease_expires_at=timezone.now() - timedelta(minutes=1))
+        assert "Resolving themselves: 1 worker gone Running: 1 " in text(viewer.get(PAGE))
+        printed, _ = command("status")
+        assert " stale 1 " in " ".join(printed.split())
 
     @pytest.mark.full
     def test_the_oldest_are_listed_and_a_link_leads_to_all(self, viewer):

@@ -20,6 +20,7 @@ from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission, IsAuthenticated
 
 from django_idempotency import FingerprintRules
+from django_idempotency.core.canonical import parse_exactly
 from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
@@ -276,6 +277,15 @@ def test_a_large_document_costs_less_than_to_parse_it():
     parsed = time.process_time()
     fingerprint(Content("POST", "", read_body(request)), FingerprintRules())
     assert time.process_time() - parsed < parsed - started
+
+
+def test_a_document_is_parsed_once_for_each_request(site):
+    site.add(viewset(Handling(answers()), {}))
+    with patch("django_idempotency.core.fingerprint.parse_exactly", wraps=parse_exactly) as parse:
+        first = site.send()
+        assert parse.call_count == 1
+        assert_replays(site.send(), first)
+        assert parse.call_count == 2
 
 
 def test_a_key_in_another_place_does_not_bring_back_the_body_that_a_middleware_has_replaced(site):

@@ -167,7 +167,7 @@ def test_so_is_a_receiver_without_a_name(site, caplog):
     assert (rows(), caplog.text.count("RuntimeError: a receiver of the project's")) == (1, 2)
 
 
-def test_a_test_may_run_the_hooks_of_a_transaction_that_stays_open(site):
+def test_a_test_may_run_the_hooks_of_a_transaction_that_stays_open(site, heard):
     """``captureOnCommitCallbacks`` also runs each hook that a hook adds, so it would never end."""
     site.add(viewset(Handling(answers()), {"required": False}))
     with transaction.atomic():
@@ -175,6 +175,8 @@ def test_a_test_may_run_the_hooks_of_a_transaction_that_stays_open(site):
         _, hook, _ = connection.run_on_commit.pop()
         hook()
         assert connection.run_on_commit == []
+    assert heard.take() == ["missing_key"]
+    heard.within.clear()  # This transaction never ends.
 
 
 def test_a_receiver_may_query_even_badly(site, mode):
