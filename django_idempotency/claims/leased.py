@@ -125,7 +125,7 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         return self._session is not None or super()._is_committed()
 
     def _reopen(self) -> None:
-        # First, because another database may have gone away. An exception handler would write without a transaction.
+        self.transactions.open(self.store.alias)
         self.block = self.transactions.open_block(self.store.alias)
         if self.block.outermost:
             # Before reopen(), where the project may send statements, so that this one is sent together with BEGIN.

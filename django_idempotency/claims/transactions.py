@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from asyncio import CancelledError
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
 from functools import partial
 from types import MappingProxyType
 from typing import Any
@@ -65,8 +66,13 @@ class RequestTransactions:
 
     def open(self, *extra: str) -> None:
         """Begin the transactions of ATOMIC_REQUESTS and those on the ``extra`` aliases, unless they are open."""
-        for alias in (*self._atomic_requests, *extra):
-            self.open_block(alias)
+        self._open_each([*self._atomic_requests, *extra])
+
+    def _open_each(self, aliases: list[str]) -> None:
+        """Go on if a database has gone away. Otherwise, an exception handler writes to the others in autocommit."""
+        with ExitStack() as stack:
+            for alias in reversed(aliases):
+                stack.callback(self.open_block, alias)
 
     def open_block(self, alias: str) -> Block:
         """Return the block on this alias. Begin its transaction, unless it is open."""
@@ -122,8 +128,7 @@ class RequestTransactions:
         others = [*self._blocks]
         try:
             self.roll_back()
-            for each in others:
-                self.open_block(each)
+            self._open_each(others)
             self.mark_beginnings()
             self.keep_front()
             if others:

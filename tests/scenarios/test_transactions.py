@@ -516,24 +516,29 @@ class TestSeveralDatabases:
         monkeypatch.undo()
 
     @pytest.mark.wide
-    def test_nor_what_an_exception_handler_writes_then(self, site, in_atomic_requests, other, mode, monkeypatch):
+    @pytest.mark.parametrize("is_key_lost", [False, True])
+    def test_nor_what_an_exception_handler_writes_then(
+        self, site, in_atomic_requests, other, mode, is_key_lost, monkeypatch
+    ):
+        lost, left = ("default", other) if is_key_lost else (other, "default")
+
         class Charge(IdempotencyMixin, APIView):
             idempotency_policy = IdempotencyPolicy(mode=mode)
 
             def post(self, request):
-                connections[other].connection.close()
-                monkeypatch.setattr(connections[other], "get_new_connection", Mock(side_effect=OperationalError))
+                connections[lost].connection.close()
+                monkeypatch.setattr(connections[lost], "get_new_connection", Mock(side_effect=OperationalError))
                 raise ValidationError
 
             def handle_exception(self, error):
-                effect()
+                Transfer.objects.using(left).create(kind=Transfer.Kind.DEPOSIT)
                 return Response({}, status=400)
 
         in_atomic_requests(True, other)
         site.add(Charge.as_view())
         status = site.send().status_code
         monkeypatch.undo()
-        assert (status, rows(), records()) == (400, 0, 0)
+        assert (status, rows()) == (503 if is_key_lost else 400, 0)
 
     @pytest.mark.full
     def test_a_refusal_commits_nothing_if_one_of_them_can_only_roll_back(self, site, in_atomic_requests, other, mode):
