@@ -186,10 +186,13 @@ class TransactionalClaim(Claim):
 
     def _fail(self, error: BaseException) -> NoReturn:
         """Release the key, because its response could not be sealed."""
+        if isinstance(error, DatabaseFailure | StoreUnavailable):
+            self.ended = RequestOutcome.UNAVAILABLE  # Alerts would take RELEASED for a refusal by the view.
         self._abandon(without_arguments(error))
         if isinstance(error, DatabaseFailure):
             logger.error(
-                "%s could not be sealed: %s. Does the view change the role or the search_path of its transaction?",
+                "%s could not be sealed: %s. If the database is healthy, look whether the view changes the role or the "
+                "search_path of its transaction.",
                 self.row.id,
                 error_class(error),
             )

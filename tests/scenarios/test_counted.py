@@ -141,6 +141,17 @@ def test_a_store_that_is_down_is_unavailable(site, heard, monkeypatch, mode):
     assert heard.take() == ["unavailable"]
 
 
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_so_is_one_that_fails_at_the_seal(site, heard, mode):
+    def handle(call):
+        connection.cursor().execute("SET TRANSACTION READ ONLY")
+        return Reply(201, {})
+
+    site.add(viewset(Handling(handle), {"mode": mode}))
+    assert site.send().status_code == 503
+    assert heard.take() == ["new", "unavailable"]
+
+
 def test_a_receiver_that_raises_is_logged_and_changes_nothing(site, heard, caplog):
     def fail(**_):
         raise RuntimeError("a receiver of the project's")
