@@ -243,7 +243,9 @@ def report_outage(error: DatabaseFailure) -> StoreUnavailable:
 
 def _log_outage(alias: str, error: Exception) -> None:
     advice = advise_to_migrate(alias) if is_missing(error) else f"Run manage.py check --database {alias} for details."
-    logger.error("Keys cannot be kept on %r: %s. %s", alias, error_class(error), advice)
+    # Only the message says why there is no session, such as too many clients. Others may quote values of a row.
+    cause = f"{error_class(error)}: {error}" if is_out_of_reach(error) else error_class(error)
+    logger.error("Keys cannot be kept on %r: %s. %s", alias, cause, advice)
 
 
 def _log_refusal(id: UUID, error: IdempotencyError) -> None:

@@ -79,6 +79,13 @@ def test_a_database_that_is_down_or_read_only(lab, in_use, begin, caplog, how, k
     assert lab.ask("SELECT count(*) FROM idempotency_key") == 0
 
 
+def test_the_log_says_why_the_server_gives_no_session(in_use, begin, caplog):
+    with pytest.raises(StoreUnavailable) as refused:
+        begin(in_use(NAME="no_such_database"))
+    assert 'database "no_such_database" does not exist' in caplog.text
+    assert "no_such_database" not in refused.value.detail
+
+
 def test_while_a_claim_waits_no_other_database_is_held_up(lab, begin, monkeypatch):
     """One of ATOMIC_REQUESTS may be a file that has one writer at a time."""
     alias, other = lab.session(), lab.session()
