@@ -67,6 +67,11 @@ tests:
         values: 0+2x2000
       - series: django_idempotency_outcomes_total{endpoint="pay", outcome="unavailable"}
         values: 0x30 0+2x60 120x2000
+      # A failover of three minutes. All clients retry, and count as new.
+      - series: django_idempotency_outcomes_total{endpoint="failover", outcome="new"}
+        values: 0+20x42 840x2 920+20x200
+      - series: django_idempotency_outcomes_total{endpoint="failover", outcome="unavailable"}
+        values: 0x42 20 40 60x200
       - series: django_idempotency_outcomes_total{endpoint="pay", outcome="fenced"}
         values: 0+1x4 4x56 4+1x20 24x2000
       # A counter with labels is there from its first count on.
@@ -108,7 +113,7 @@ tests:
         eval_time: 33m
         exp_samples: []
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyUnavailable", alertstate="firing"})
-        eval_time: 50m
+        eval_time: 48m
         exp_samples: [{labels: '{alertname="IdempotencyUnavailable", endpoint="pay"}', value: 1}]
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyFenced", alertstate="firing"})
         eval_time: 50m

@@ -71,13 +71,14 @@ groups:
           sum by (endpoint) (rate(django_idempotency_outcomes_total{outcome="unavailable"}[5m]))
             / sum by (endpoint) (rate(django_idempotency_outcomes_total{outcome=~"new|takeover|replayed|conflict|mismatch|unavailable"}[5m]))
             > 0.01
-        for: 5m
+        for: 10m
         labels:
           severity: page
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.endpoint }} get 503: the database of the keys does not answer"
           why: >-
-            Clients that retry survive one failure in a hundred. A failover of the database takes less than five minutes.
+            Clients that retry survive one failure in a hundred. A failover of the database takes less than five minutes,
+            and stays in the rate for five more.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyunavailable
 
       - alert: IdempotencyFenced
@@ -106,7 +107,7 @@ groups:
 
       - alert: IdempotencyNeverReplayed
         expr: |
-          sum by (endpoint) (increase(django_idempotency_outcomes_total{outcome=~"conflict|unavailable"}[1d])) >= 50
+          sum by (endpoint) (increase(django_idempotency_outcomes_total{outcome="conflict"}[1d])) >= 50
             unless (
               sum by (endpoint) (increase(django_idempotency_outcomes_total{outcome="replayed"}[1d])) > 0
                 or sum by (endpoint) (
@@ -117,9 +118,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: Clients of {{ $labels.endpoint }} got 409 or 503, and none retried with its key
+          summary: Clients of {{ $labels.endpoint }} got 409, and none retried with its key
           why: >-
-            If only one client in ten retried, 50 requests without a replay would be a coincidence of 1 in 200.
+            If only one client in ten retried, 50 requests without a replay would be a coincidence of 1 in 200. A 503 does
+            not count, because its retry is usually the first to run, and no replay.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyneverreplayed
 
       - alert: IdempotencyLate
