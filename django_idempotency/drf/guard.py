@@ -34,7 +34,7 @@ from ..http.requests import has_key
 from ..http.responses import replace_content
 from ..storage.errors import is_out_of_reach
 from .policies import actions_of, find_policy
-from .responses import capture_page, make_placeholder, render_refusal
+from .responses import call_post_render_callbacks, capture_page, make_placeholder, render_refusal
 
 if TYPE_CHECKING:
     from .mixin import IdempotencyMixin
@@ -104,7 +104,8 @@ class Guard:
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         try:
-            return dispatch(self._request, *args, **kwargs)
+            response = dispatch(self._request, *args, **kwargs)
+            return response if self._replacement is None else call_post_render_callbacks(response, self._replacement)
         except Exception as error:
             if self._replacement is None or isinstance(error, _DENIALS):
                 raise

@@ -6,13 +6,14 @@ from typing import Any, cast
 
 from django.http import HttpResponse
 from django.http.response import HttpResponseBase
+from django.template.response import SimpleTemplateResponse
 from rest_framework.renderers import BaseRenderer, BrowsableAPIRenderer, JSONRenderer
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
-from ..http.responses import capture, parse_data
+from ..http.responses import capture, parse_data, replace_content
 
 
 def make_placeholder(replacement: HttpResponse) -> Response:
@@ -29,6 +30,21 @@ def make_placeholder(replacement: HttpResponse) -> Response:
     return Response(data, status=status, exception=status >= 400, content_type=content_type)
 
 
+def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:
+    """Let the callbacks of a response see its replacement. ``decorator_from_middleware`` ends its work in one.
+
+    Not by ``render()``, because a renderer may need data that only the handler returns.
+    """
+    if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
+        return response
+    callbacks = cast("Any", response)._post_render_callbacks  # noqa: SLF001 - Django has no public name for them
+    if callbacks:
+        replace_content(response, replacement)
+    for callback in callbacks:
+        response = callback(response) or response
+    return response
+
+
 def capture_page(response: HttpResponseBase, policy: ResolvedPolicy, view: APIView) -> RecordedResponse:
     """Return what a retry will receive instead of a page of the browsable API: the representation in it."""
     renderer = _find_data_renderer(getattr(response, "accepted_renderer", None), view)
@@ -42,7 +58,8 @@ def render_refusal(refusal: HttpResponse, view: APIView) -> None:
         renderer = _find_data_renderer(getattr(view.request, "accepted_renderer", None), view)
         response.accepted_renderer, response.accepted_media_type = renderer, renderer.media_type
         response.renderer_context = view.get_renderer_context()
-        response.render()
+    if isinstance(refusal, SimpleTemplateResponse):
+        refusal.render()
 
 
 def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRenderer:

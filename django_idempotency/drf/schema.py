@@ -23,8 +23,15 @@ else:
 
 def show_contract(cls: type[APIView]) -> None:
     """Let each instance of a view class have a schema that shows the contract."""
-    if isinstance(getattr_static(cls, "schema"), ViewInspector) and _is_of_spectacular(cls.schema):
+    if isinstance(getattr_static(cls, "schema"), ViewInspector) and _may_be_of_spectacular(cls):
         cls.schema = _SchemaDescriptor(vars(cls).get("schema"))  # type: ignore[assignment]
+
+
+def _may_be_of_spectacular(cls: type[APIView]) -> bool:
+    try:
+        return _is_of_spectacular(cls.schema)
+    except ImportError:  # of DEFAULT_SCHEMA_CLASS. As without the mixin, only code that needs a schema gets this error.
+        return True
 
 
 def _is_of_spectacular(schema: object) -> bool:

@@ -15,7 +15,8 @@ from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
 from django.urls import include, path
-from django.utils.decorators import method_decorator
+from django.utils.decorators import decorator_from_middleware, method_decorator
+from django.utils.deprecation import MiddlewareMixin
 from django.utils.translation import get_language
 from rest_framework.decorators import action, api_view, throttle_classes
 from rest_framework.exceptions import ValidationError
@@ -192,6 +193,39 @@ class TestEnvelopes:
         assert response.headers["Content-Type"] == "application/vnd.shop+json"
         assert response.cookies["refused"].value == "missing-key"
         assert "Idempotent-Replayed" not in response.headers
+
+    @pytest.mark.wide
+    def test_or_with_a_template(self, site):
+        def answer(view, error):
+            template = engines["django"].from_string("Sorry: {{ slug }}")
+            return TemplateResponse(view.request, template, {"slug": error.slug}, status=400)
+
+        site.add(viewset(Handling(answers()), {}, get_idempotency_error_response=answer))
+        response = site.send(None)
+        assert (response.status_code, response.content) == (400, b"Sorry: missing-key")
+
+    @pytest.mark.wide
+    def test_a_middleware_on_a_base_class_ends_for_each_response(self, site):
+        """Otherwise, it would leave its tenant active for the next request of the thread."""
+        seen = []
+
+        class Tenant(MiddlewareMixin):
+            def process_response(self, request, response):
+                seen.append((response.status_code, response["Content-Type"], response.content))
+                response.set_cookie("tenant", "acme")
+                return response
+
+        @method_decorator(decorator_from_middleware(Tenant), name="dispatch")
+        class Base(APIView):
+            def post(self, request):
+                return Response({"id": effect().pk}, status=201)
+
+        site.add(type("Charges", (IdempotencyMixin, Base), {}).as_view())
+        first, retry, refusal = sent = site.send(), site.send(), site.send(None)
+        assert_replays(retry, first)
+        assert problem(refusal) == "missing-key"
+        assert seen == [(each.status_code, each["Content-Type"], each.content) for each in sent]
+        assert all("tenant" in each.cookies for each in sent)
 
 
 class TextRenderer(BaseRenderer):
@@ -740,3 +774,13 @@ def test_handlers_that_differ_in_their_name_or_their_class_are_two_requests(site
     site.add(api_class(Handling(answers()), {}, initial=initial))
     assert site.send(headers={"X-Action": "charge"}).status_code == 201
     assert problem(site.send(headers={"X-Action": "refund"})) == "key-reused"
+
+
+@pytest.mark.wide
+def test_a_schema_class_that_cannot_be_imported_fails_only_the_schema(site, settings):
+    rest_settings(settings, DEFAULT_SCHEMA_CLASS="uninstalled.AutoSchema")
+    view = api_class(Handling(answers()), {})
+    site.add(view)
+    assert site.send().status_code == 201
+    with pytest.raises(ImportError, match="uninstalled"):
+        view.cls().schema  # noqa: B018
