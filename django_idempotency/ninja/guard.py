@@ -191,10 +191,14 @@ class _OperationSource(KeySource):
 
         :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
         """
-        user = self._find_returned_user() or by_user(self.request)
-        if user is None and self._needs_id_of_user():
+        returned = self._find_returned_user()
+        # It may also have returned a technical user, and have set the one for whom that acts.
+        other = by_user(self.request) if returned is None or self._has_set_user() else None
+        if returned and other and other != returned:
+            return f"{returned} for {other}"
+        if not (returned or other) and self._needs_id_of_user():
             raise AnonymousScope
-        return user
+        return returned or other
 
     def _needs_id_of_user(self) -> bool:
         """Return ``True`` if ``request.user`` is refused without a permanent id, ``False`` otherwise."""

@@ -551,18 +551,22 @@ def test_a_check_finds_a_decorator_that_may_be_all_the_access_control(site):
     assert [each.id for each in check_views()] == ["django_idempotency.W045"]
 
 
-def test_by_user_prefers_the_user_in_the_request_to_a_technical_one(site, settings):
+@pytest.mark.parametrize(("scope", "of_another"), [(by_user, 200), (None, 422)])
+def test_users_behind_a_technical_one_share_no_responses(site, settings, scope, of_another):
     def authenticate(request):
         request.user = User.objects.get_or_create(username=request.headers["X-Key"])[0]
         return User.objects.get_or_create(username="gateway")[0]
 
-    settings.IDEMPOTENCY = {"SCOPE": by_user}
+    settings.IDEMPOTENCY = {"SCOPE": scope}
     api, publish = add_api(site, auth=authenticate)
     add_payments(api)
     publish()
-    for name in ("ann", "bob", "ann"):
+    first, another, retry = (
         site.send(to="/api/pay", body={"amount": 5}, headers={"X-Key": name}, user=None)
-    assert rows() == 2
+        for name in ("ann", "bob", "ann")
+    )
+    assert_replays(retry, first)
+    assert (another.status_code, another.get("Idempotent-Replayed")) == (of_another, None)
 
 
 @pytest.mark.parametrize(("scope", "of_colleague"), [(by_user, 200), (lambda request: "company", 422)])
