@@ -96,7 +96,8 @@ def _is_guest(request: Any) -> bool:
     if guest is None or _would_authenticate(request, "_authenticator"):
         return False
     make = import_string(guest) if isinstance(guest, str) else guest
-    may_be_guest = not isinstance(make, type) or isinstance(request.user, make)  # A permission may have set another.
+    # A permission may have set another user, whose class may inherit from that of strangers.
+    may_be_guest = not isinstance(make, type) or make in (type(request.user), request.user.__class__)
     return may_be_guest and getattr(request, "successful_authenticator", True) is None
 
 

@@ -266,11 +266,15 @@ def test_an_api_key_that_a_permission_sets_counts_if_the_authentication_is_lazy(
     assert handler.entered == 2
 
 
+class Subscriber(Guest):
+    pk = "700"
+
+
 def test_a_user_that_a_permission_sets_is_no_stranger(site, settings):
     settings.REST_FRAMEWORK = {"UNAUTHENTICATED_USER": f"{__name__}.Guest"}
 
     def find_user(view, request):
-        request.user = User(pk=700)
+        request.user = Subscriber()
 
     site.add(viewset(Handling(answers()), {}, check_permissions=find_user))
     assert site.send(user=None).status_code == 201
