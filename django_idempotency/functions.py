@@ -32,6 +32,8 @@ from .failpoints import hit_failpoint
 from .operations.answers import Answer, as_response, pack_response, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
+from .storage.connecting import drop_all_broken
+from .storage.errors import is_out_of_reach
 from .storage.transactions import require_commit
 
 __all__ = ["once"]
@@ -222,6 +224,10 @@ def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer
         # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
         if depth and connection.needs_rollback:
             raise TransactionConflict from error
+        raise
+    except TransactionConflict as error:
+        if error.__cause__ is not None and is_out_of_reach(error.__cause__):
+            drop_all_broken()  # The function may read from another database than that of its key.
         raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.

@@ -31,7 +31,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight, needs_review
-from ..storage.connecting import drop_after, drop_if_broken
+from ..storage.connecting import drop_after, drop_all_broken
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach
 from ..storage.schema import is_missing
 from ..storage.transactions import is_used
@@ -227,10 +227,7 @@ def outage_reported() -> Iterator[None]:
         yield
     except DatabaseFailure as error:
         if is_out_of_reach(error):
-            # A consumer of messages has no request that would do so. close_old_connections() would also end the
-            # transaction that a function joins, and its caller would lose its writes without an error.
-            for connection in connections.all(initialized_only=True):
-                drop_if_broken(connection)
+            drop_all_broken()
             raise report_outage(error) from error
         raise
 

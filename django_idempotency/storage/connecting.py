@@ -27,6 +27,15 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
         connection.close_if_unusable_or_obsolete()
 
 
+def drop_all_broken() -> None:
+    """Close the connections that an outage has broken. A consumer of messages has no request that would do so.
+
+    ``close_old_connections()`` would also end an open transaction, whose writes would be lost without an error.
+    """
+    for connection in connections.all(initialized_only=True):
+        drop_if_broken(connection)
+
+
 def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
     """Close a connection that ``error`` may have broken. Otherwise it stays, with what the project has set."""
     if not keeps_session(error):

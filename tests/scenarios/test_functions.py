@@ -37,6 +37,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotStorable, operation
 from django_idempotency.retention import coverage, partitions
+from example_project.payments.models import Transfer
 from tests.support import invoices
 
 from .site import effect, records, rows
@@ -147,6 +148,17 @@ def test_a_broken_connection_fails_one_call_of_an_operation_and_not_all():
     with pytest.raises(StoreUnavailable):
         pay(order=7)
     assert pay(order=7).data == 7
+
+
+@pytest.mark.wide
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="closing it ends a database in memory")
+def test_so_does_one_to_another_database(other):
+    pay = declare(lambda order: Transfer.objects.using(other).count(), "functions.reading")
+    pay(6)
+    connections[other].connection.close()
+    with pytest.raises(TransactionConflict):
+        pay(7)
+    assert pay(7) == 0
 
 
 def test_what_calls_the_function_is_not_compared():
