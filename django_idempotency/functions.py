@@ -32,8 +32,7 @@ from .failpoints import hit_failpoint
 from .operations.answers import Answer, as_response, pack_response, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
-from .storage.connecting import drop_all_broken
-from .storage.errors import is_out_of_reach
+from .storage.connecting import drop_lost_sessions
 from .storage.transactions import require_commit
 
 __all__ = ["once"]
@@ -225,16 +224,13 @@ def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer
         if depth and connection.needs_rollback:
             raise TransactionConflict from error
         raise
-    except TransactionConflict as error:
-        if error.__cause__ is not None and is_out_of_reach(error.__cause__):
-            drop_all_broken()  # The function may read from another database than that of its key.
-        raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.
         if (claim := find_current_claim()) is not None and claim is not outer:
             claim.abandon()
         for left_open in reversed(connection.atomic_blocks[depth:]):
             left_open.__exit__(RuntimeError, None, None)
+        drop_lost_sessions()  # The function or its hooks may use another database than that of its key.
     if connection.in_atomic_block:
         # A log handler may have broken the transaction of the caller, whose COMMIT would undo everything silently.
         require_commit(connection, is_next=False)

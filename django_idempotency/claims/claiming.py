@@ -31,7 +31,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight, needs_review
-from ..storage.connecting import drop_after, drop_all_broken
+from ..storage.connecting import drop_after, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach
 from ..storage.schema import is_missing
 from ..storage.transactions import is_used
@@ -227,7 +227,7 @@ def outage_reported() -> Iterator[None]:
         yield
     except DatabaseFailure as error:
         if is_out_of_reach(error):
-            drop_all_broken()
+            drop_lost_sessions()
             raise report_outage(error) from error
         raise
 

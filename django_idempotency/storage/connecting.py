@@ -27,13 +27,15 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
         connection.close_if_unusable_or_obsolete()
 
 
-def drop_all_broken() -> None:
-    """Close the connections that an outage has broken. A consumer of messages has no request that would do so.
+def drop_lost_sessions() -> None:
+    """Close the connections whose session has ended. A consumer of messages has no request that would do so.
 
-    ``close_old_connections()`` would also end an open transaction, whose writes would be lost without an error.
+    ``close_old_connections()`` would also close working ones, and their locks and writes would go without an error.
     """
     for connection in connections.all(initialized_only=True):
-        drop_if_broken(connection)
+        is_in_transaction = connection.in_atomic_block or not connection.autocommit
+        if connection.errors_occurred and not is_in_transaction and has_lost_session(connection):
+            connection.close()
 
 
 def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:

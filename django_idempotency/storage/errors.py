@@ -7,7 +7,7 @@ from django.db.transaction import TransactionManagementError
 
 
 def error_class(error: BaseException) -> str:
-    """Return the name of the class of an error. Its message must not be logged: it may quote values of a row."""
+    """Return the name of the class of an error. Log it instead of a message that may quote values of a row."""
     return type(error.__cause__ or error).__name__
 
 

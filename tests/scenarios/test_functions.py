@@ -155,10 +155,26 @@ def test_a_broken_connection_fails_one_call_of_an_operation_and_not_all():
 def test_so_does_one_to_another_database(other):
     pay = declare(lambda order: Transfer.objects.using(other).count(), "functions.reading")
     pay(6)
+    working = connection.connection
     connections[other].connection.close()
     with pytest.raises(TransactionConflict):
         pay(7)
     assert pay(7) == 0
+    assert connection.connection is working, "the caller may hold an advisory lock on it"
+
+
+@pytest.mark.wide
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="closing it ends a database in memory")
+def test_and_one_that_only_a_hook_uses(other):
+    def deliver():
+        Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
+
+    pay = declare(lambda order: transaction.on_commit(deliver), "functions.hooked")
+    connections[other].ensure_connection()
+    connections[other].connection.close()
+    pay(6)
+    pay(7)
+    assert rows() == 1
 
 
 def test_what_calls_the_function_is_not_compared():
