@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cached_property, lru_cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
-from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse, UnreadablePostError
 from django.http.response import HttpResponseBase
 from django.utils import functional
@@ -34,7 +34,7 @@ from ..http.requests import has_key
 from ..http.responses import replace_content
 from ..storage.errors import is_out_of_reach
 from .policies import actions_of, find_policy
-from .responses import call_post_render_callbacks, capture_page, make_placeholder, render_refusal
+from .responses import DENIALS, call_post_render_callbacks, capture_page, make_placeholder, render_refusal
 
 if TYPE_CHECKING:
     from .mixin import IdempotencyMixin
@@ -44,7 +44,6 @@ Handler = Callable[..., HttpResponseBase]
 logger = logging.getLogger("django_idempotency")
 
 _PROPERTIES = (property, cached_property, functional.cached_property)
-_DENIALS = (PermissionDenied, exceptions.PermissionDenied)  # Not Http404: the first request may have deleted the row.
 
 
 class Guard:
@@ -105,14 +104,14 @@ class Guard:
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         try:
             response = dispatch(self._request, *args, **kwargs)
-            return response if self._replacement is None else call_post_render_callbacks(response, self._replacement)
         except Exception as error:
-            if self._replacement is None or isinstance(error, _DENIALS):
+            if self._replacement is None or isinstance(error, DENIALS):
                 raise
             # An override of finalize_response may need data that only the handler returns.
             logger.exception("finalize_response failed for a recorded response or a refusal, which is sent without it.")
             view = self._view
             return APIView.finalize_response(view, view.request, make_placeholder(self._replacement))
+        return response if self._replacement is None else call_post_render_callbacks(response, self._replacement)
 
     def _guard_handlers(self) -> None:
         """Guard the handlers now, and again after ``initial``, which may replace them."""

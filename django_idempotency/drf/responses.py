@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any, cast
 
+from django.core.exceptions import PermissionDenied
 from django.http import HttpResponse
 from django.http.response import HttpResponseBase
 from django.template.response import SimpleTemplateResponse
+from rest_framework import exceptions
 from rest_framework.renderers import BaseRenderer, BrowsableAPIRenderer, JSONRenderer
 from rest_framework.response import Response
 from rest_framework.views import APIView
@@ -14,6 +17,11 @@ from rest_framework.views import APIView
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..http.responses import capture, parse_data, replace_content
+
+logger = logging.getLogger("django_idempotency")
+
+DENIALS = (PermissionDenied, exceptions.PermissionDenied)
+"""Code after the handler denies a replay by these. Not by Http404: the first request may have deleted the row."""
 
 
 def make_placeholder(replacement: HttpResponse) -> Response:
@@ -41,7 +49,12 @@ def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResp
     if callbacks:
         replace_content(response, replacement)
     for callback in callbacks:
-        response = callback(response) or response
+        try:
+            response = callback(response) or response
+        except DENIALS:
+            raise
+        except Exception:
+            logger.exception("A post-render callback failed for a replay or a refusal, which is sent without it.")
     return response
 
 

@@ -30,7 +30,7 @@ def show_contract(cls: type[APIView]) -> None:
 def _may_be_of_spectacular(cls: type[APIView]) -> bool:
     try:
         return _is_of_spectacular(cls.schema)
-    except ImportError:  # of DEFAULT_SCHEMA_CLASS. As without the mixin, only code that needs a schema gets this error.
+    except Exception:  # noqa: BLE001 - DEFAULT_SCHEMA_CLASS is wrong. Code that needs a schema still gets this error.
         return True
 
 

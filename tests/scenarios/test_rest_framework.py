@@ -10,6 +10,7 @@ import pytest
 from django.conf.urls.i18n import i18n_patterns
 from django.contrib import admin
 from django.contrib.auth.models import User
+from django.core.exceptions import PermissionDenied
 from django.db import connection
 from django.http import HttpResponse
 from django.template import engines
@@ -226,6 +227,21 @@ class TestEnvelopes:
         assert problem(refusal) == "missing-key"
         assert seen == [(each.status_code, each["Content-Type"], each.content) for each in sent]
         assert all("tenant" in each.cookies for each in sent)
+
+    @pytest.mark.wide
+    @pytest.mark.parametrize(("error", "sent"), [(KeyError, (201, "yes")), (PermissionDenied, (403, None))])
+    def test_a_callback_that_fails_for_a_replay_stops_it_only_by_a_denial(self, site, error, sent):
+        callback = Mock(side_effect=[None, error])
+
+        def finalize_response(view, request, response):
+            response.add_post_render_callback(callback)
+            response["Access-Control-Allow-Origin"] = "yes"
+            return APIView.finalize_response(view, request, response)
+
+        site.add(viewset(Handling(answers()), {}, finalize_response=finalize_response))
+        site.send()
+        retry = site.send()
+        assert (retry.status_code, retry.get("Access-Control-Allow-Origin")) == sent
 
 
 class TextRenderer(BaseRenderer):
@@ -777,10 +793,11 @@ def test_handlers_that_differ_in_their_name_or_their_class_are_two_requests(site
 
 
 @pytest.mark.wide
-def test_a_schema_class_that_cannot_be_imported_fails_only_the_schema(site, settings):
-    rest_settings(settings, DEFAULT_SCHEMA_CLASS="uninstalled.AutoSchema")
+@pytest.mark.parametrize(("schema", "error"), [("uninstalled.AutoSchema", ImportError), (None, TypeError)])
+def test_a_wrong_schema_class_fails_only_the_schema(site, settings, schema, error):
+    rest_settings(settings, DEFAULT_SCHEMA_CLASS=schema)
     view = api_class(Handling(answers()), {})
     site.add(view)
     assert site.send().status_code == 201
-    with pytest.raises(ImportError, match="uninstalled"):
+    with pytest.raises(error):
         view.cls().schema  # noqa: B018
