@@ -192,7 +192,7 @@ class _OperationSource(KeySource):
         :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
         """
         returned = self._find_returned_user()
-        # It may also have returned a technical user, and have set the one for whom that acts.
+        # It may also have returned a technical user, and have set the user whom it acts for.
         other = by_user(self.request) if returned is None or self._has_set_user() else None
         if returned and other and other != returned:
             return f"{returned} for {other}"

@@ -62,9 +62,9 @@ groups:
         annotations:
           summary: Partitions of {{ $labels.database }} end in {{ $value | humanizeDuration }}
           why: >-
-            The default retention of one day, and two days to act. If your longest retention is longer or shorter,
-            change the threshold by as much. Once less than the retention is left, requests are refused with 503 before
-            they run.
+            The default retention of one day, and two days to act. If your longest retention is not one day,
+            change the threshold by the difference. Once less than the retention is left, requests are refused with 503
+            before they run.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencypartitionsrunout
 
       - alert: IdempotencyUnavailable
