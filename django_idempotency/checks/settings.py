@@ -31,6 +31,14 @@ def observe_only() -> Iterator[CheckMessage]:
             "Remove it when you know from the counts which keys clients send. Until then, a retry has its effect "
             "again.",
         )
+        if any(isinstance(each, KeyRouter) for each in router.routers):
+            yield found(
+                "E046",
+                "A KeyRouter follows the key of a request, and IDEMPOTENCY['OBSERVE_ONLY'] lets no request claim one. "
+                "So protected views would read and write their rows on another server.",
+                "Remove OBSERVE_ONLY. To let requests without a key through, set required=False, and name their "
+                "server by using().",
+            )
 
 
 def database(alias: str) -> Iterator[CheckMessage]:

@@ -279,6 +279,11 @@ class TestSettings:
         assert ids([message]) == {"E013"}
         assert "'payment'" in message.msg
 
+    def test_a_router_that_has_no_key_to_follow(self, settings):
+        settings.DATABASE_ROUTERS = [KeyRouter("payments")]
+        settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
+        assert ids(check_settings()) == {"W012", "E046"}
+
     def test_an_admin_that_would_change_a_row_on_another_server_than_it_shows(self, settings):
         settings.IDEMPOTENCY = {"USING": lambda scope: "eu"}
         model_admin = IdempotentModelAdmin(Group, AdminSite())
