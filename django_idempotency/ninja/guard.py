@@ -192,8 +192,7 @@ class _OperationSource(KeySource):
         :raises AnonymousScope: a middleware has set a user without a permanent id. Others may have the same API key.
         """
         returned = self._find_returned_user()
-        # It may also have returned a technical user, and have set the user whom it acts for.
-        other = by_user(self.request) if returned is None or self._has_set_user() else None
+        other = by_user(self.request)  # It may also have returned a technical user, who acts for this one.
         if returned and other and other != returned:
             return f"{returned} for {other}"
         if not (returned or other) and self._needs_id_of_user():

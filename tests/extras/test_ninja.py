@@ -294,7 +294,7 @@ def test_authentication_and_throttles_come_first(site):
 
 @pytest.mark.parametrize("scope", GENERIC)
 def test_a_user_whom_the_authentication_returns_is_the_caller(site, settings, scope):
-    """Whatever the project has chosen for its other views, and whoever has a session in the same browser."""
+    """Whatever the project has chosen for its other views."""
     settings.IDEMPOTENCY = {"SCOPE": scope}
     users = {name: User.objects.create(username=name) for name in ("one", "two")}
     api, publish = add_api(site, auth=lambda request: users[request.headers["X-Key"]])
@@ -304,8 +304,9 @@ def test_a_user_whom_the_authentication_returns_is_the_caller(site, settings, sc
     def send(caller, session):
         return site.send(to="/api/pay", body={"amount": 5}, headers={"X-Key": caller}, user=session)
 
-    first = send("one", session=None)
+    first = send("one", session="ann")
     assert_replays(send("one", session="ann"), first)
+    assert problem(send("one", session="bob")) == "key-reused"  # "one" may be a technical user who acts for both.
     other = send("two", session="ann")
     assert (other.status_code, rows()) == (200, 2)
 
