@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from unittest.mock import Mock
@@ -146,6 +147,19 @@ def test_so_is_one_that_fails_at_the_seal(site, heard, mode):
     def handle(call):
         connection.cursor().execute("SET TRANSACTION READ ONLY")
         return Reply(201, {})
+
+    site.add(viewset(Handling(handle), {"mode": mode}))
+    assert site.send().status_code == 503
+    assert heard.take() == ["new", "unavailable"]
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+@pytest.mark.parametrize("swallowed", [(), (OperationalError,)], ids=["raised", "swallowed"])
+def test_so_is_one_that_ends_the_session_of_the_view(site, heard, mode, swallowed):
+    def handle(call):
+        with suppress(*swallowed):
+            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+        return Reply(400, {})
 
     site.add(viewset(Handling(handle), {"mode": mode}))
     assert site.send().status_code == 503
