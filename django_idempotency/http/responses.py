@@ -58,6 +58,9 @@ _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNO
 _LARGEST_UNPACKED = 1024 * 1024
 """A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
 
+_IS_MARK = re.compile(r"_csp_|.*_exempt$")
+"""The attributes by which decorators, such as ``xframe_options_exempt``, mark a response for a middleware."""
+
 _IS_JSON = re.compile(r"application/([^;]+\+)?json\s*(;|$)", re.IGNORECASE)
 
 
@@ -110,6 +113,7 @@ def _make(cls: type[HttpResponse], body: bytes, status: int) -> HttpResponse:
 def _convert(response: HttpResponse, cls: type[HttpResponse]) -> HttpResponse:
     converted = _make(cls, response.content, response.status_code)
     converted.headers, converted.cookies = response.headers, response.cookies
+    vars(converted).update({name: value for name, value in vars(response).items() if _IS_MARK.match(name)})
     return converted
 
 

@@ -19,6 +19,7 @@ from django.urls import include, path
 from django.utils.decorators import decorator_from_middleware, method_decorator
 from django.utils.deprecation import MiddlewareMixin
 from django.utils.translation import get_language
+from django.views.decorators.clickjacking import xframe_options_exempt
 from rest_framework.decorators import action, api_view, throttle_classes
 from rest_framework.exceptions import ValidationError
 from rest_framework.negotiation import BaseContentNegotiation
@@ -227,6 +228,22 @@ class TestEnvelopes:
         assert problem(refusal) == "missing-key"
         assert seen == [(each.status_code, each["Content-Type"], each.content) for each in sent]
         assert all("tenant" in each.cookies for each in sent)
+
+    @pytest.mark.wide
+    def test_a_replay_that_is_not_json_keeps_the_mark_of_a_base_class(self, site):
+        """Otherwise, a browser would not show the receipt in the frame of the shop."""
+
+        @method_decorator(xframe_options_exempt, name="dispatch")
+        class Base(APIView):
+            renderer_classes = (StaticHTMLRenderer,)
+
+            def post(self, request):
+                return Response(f"<p>Receipt {effect().pk}</p>", status=201)
+
+        site.add(type("Charges", (IdempotencyMixin, Base), {}).as_view())
+        first, retry = site.send(), site.send()
+        assert_replays(retry, first)
+        assert retry.xframe_options_exempt
 
     @pytest.mark.wide
     @pytest.mark.parametrize(("error", "sent"), [(KeyError, (201, "yes")), (PermissionDenied, (403, None))])
