@@ -31,10 +31,16 @@ from ..http.bodies import stop_keeping
 from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
 from ..http.requests import has_key
-from ..http.responses import replace_content
 from ..storage.errors import is_out_of_reach
 from .policies import actions_of, find_policy
-from .responses import DENIALS, call_post_render_callbacks, capture_page, make_placeholder, render_refusal
+from .responses import (
+    DENIALS,
+    call_post_render_callbacks,
+    capture_page,
+    fill_placeholder,
+    make_placeholder,
+    render_refusal,
+)
 
 if TYPE_CHECKING:
     from .mixin import IdempotencyMixin
@@ -195,7 +201,7 @@ class Guard:
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             self._exchange.finish(response)
-            return replace_content(response, self._replacement)
+            return fill_placeholder(response, self._replacement)
         if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "
@@ -216,7 +222,7 @@ class Guard:
             view.headers = view.default_response_headers  # The first response has used some of them up.
             return view.finalize_response(view.request, placeholder, *args, **kwargs)
 
-        response = replace_content(self._dispatch(finalize, view.args, view.kwargs), self._replacement)
+        response = fill_placeholder(self._dispatch(finalize, view.args, view.kwargs), self._replacement)
         vars(view)["response"] = response  # A dispatch further out may return it, and it still has the success.
         return response
 
@@ -266,10 +272,11 @@ class _ViewSource(KeySource):
     ) -> None:
         super().__init__(request, policy, _name_endpoint(view, request.method or "", policy.endpoint))
         self._view = view
-        name, routed = getattr(handler, "__name__", ""), actions_of(view).get(method)
+        name, routed = _name_handler(handler, view), actions_of(view).get(method)
         action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
-        is_usual = name in (method, routed) and action == routed and method == (request.method or "").lower()
-        self._handler = "" if is_usual else f"{method} {name} {getattr(handler, '__qualname__', '')} {action}"
+        usual = _name_handler(getattr(type(view), routed or method, None), view)
+        is_usual = name == usual and action == routed and method == (request.method or "").lower()
+        self._handler = "" if is_usual else f"{method} {name} {action}"
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
     def read_key(self) -> str | None:
@@ -281,6 +288,14 @@ class _ViewSource(KeySource):
     def read_content(self) -> Content:
         content = self._view.get_idempotency_fingerprint(self.request, self.policy)
         return replace(content, handler=self._handler) if self._handler else content
+
+
+def _name_handler(handler: Any, view: IdempotencyMixin) -> str:
+    """Return the name of a handler, and the class of its object. Two classes may inherit one method."""
+    while type(handler) is partial:
+        handler = handler.func
+    owner = type(getattr(handler, "__self__", view))
+    return f"{getattr(handler, '__name__', '')} {getattr(handler, '__qualname__', '')} {owner.__qualname__}"
 
 
 def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:

@@ -38,6 +38,16 @@ def make_placeholder(replacement: HttpResponse) -> Response:
     return Response(data, status=status, exception=status >= 400, content_type=content_type)
 
 
+def fill_placeholder(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:
+    """Return the response that ``finalize_response`` has made of a placeholder, with the content to send."""
+    filled: Any = replace_content(response, replacement)
+    renderer = getattr(filled, "accepted_renderer", None)
+    if renderer is not None and filled.content and "json" not in str(renderer.media_type):
+        # The content is JSON, whatever the client has asked for, and a middleware may render its data again.
+        filled.accepted_renderer, filled.accepted_media_type = JSONRenderer(), JSONRenderer.media_type
+    return cast("HttpResponseBase", filled)
+
+
 def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:
     """Let the callbacks of a response see its replacement. ``decorator_from_middleware`` ends its work in one.
 

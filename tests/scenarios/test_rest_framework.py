@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -746,6 +747,18 @@ class TestData:
         refused = site.send(body={"other": 1}).json()
         assert refused["result"]["type"].endswith("#key-reused")
 
+    @pytest.mark.wide
+    def test_an_envelope_around_a_refusal_is_json_whatever_the_view_renders(self, site, settings):
+        class Text(BaseRenderer):
+            media_type, format = "text/plain", "text"
+
+            def render(self, data, *_):
+                return str(data)
+
+        settings.MIDDLEWARE = [f"{__name__}.Envelope", *settings.MIDDLEWARE]
+        site.add(viewset(Handling(answers()), {}, renderer_classes=[Text]))
+        assert site.send(None).json()["result"]["type"].endswith("#missing-key")
+
     def test_errors_are_marked_as_such(self, site):
         site.add(viewset(Handling(raises(lambda: api_exception(402))), {}))
         first, replayed, refused = site.send(), site.send(), site.send(body={"other": 1})
@@ -807,6 +820,33 @@ def test_handlers_that_differ_in_their_name_or_their_class_are_two_requests(site
     site.add(api_class(Handling(answers()), {}, initial=initial))
     assert site.send(headers={"X-Action": "charge"}).status_code == 201
     assert problem(site.send(headers={"X-Action": "refund"})) == "key-reused"
+
+
+class Card:
+    def post(self, request):
+        return Response(status=201)
+
+    def refund(self, request):
+        return Response(status=201)
+
+
+class PrepaidCard(Card):
+    pass
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "handlers",
+    [(None, Card().post), (Card().refund, PrepaidCard().refund), (partial(Card().post), partial(Card().refund))],
+    ids=["the name of the usual one", "one inherited method", "partials"],
+)
+def test_two_handlers_that_initial_chooses_from_are_two_requests(site, handlers):
+    def initial(view, request):
+        view.post = handlers[int(request.headers["X-Action"])] or view.post
+
+    site.add(type("Charges", (IdempotencyMixin, Card, APIView), {"initial": initial}).as_view())
+    assert site.send(headers={"X-Action": "0"}).status_code == 201
+    assert problem(site.send(headers={"X-Action": "1"})) == "key-reused"
 
 
 @pytest.mark.wide
