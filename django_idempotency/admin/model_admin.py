@@ -7,6 +7,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin, messages
+from django.contrib.admin.options import TO_FIELD_VAR
 from django.contrib.admin.utils import unquote
 from django.core.checks import CheckMessage
 from django.core.exceptions import PermissionDenied
@@ -96,8 +97,12 @@ class IdempotentModelAdmin(_ModelAdmin):
     def _may_send(self, request: HttpRequest, object_id: str | None) -> bool:
         if object_id is None:
             return self.has_add_permission(request)
+        field = request.POST.get(TO_FIELD_VAR, request.GET.get(TO_FIELD_VAR))  # A popup may name its object by it.
+        if field and not self.to_field_allowed(request, field):
+            return False
         with transaction.atomic(router.db_for_write(self.model)):  # As in the view: the queryset may lock its rows.
-            return self.has_view_or_change_permission(request, self.get_object(request, unquote(object_id)))
+            # The right to view is enough, because the first request may have made its object read-only.
+            return self.has_view_or_change_permission(request, self.get_object(request, unquote(object_id), field))
 
     def render_change_form(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
         """Add a key to the block ``form_top`` of the template that the ``ModelAdmin`` has chosen."""

@@ -106,19 +106,23 @@ def is_ninja_operation(layer: Any) -> bool:
 
 def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str | None:
     if isinstance(layer, MethodType) and not isinstance(layer.__self__, View):
-        return _find_base(type(layer.__self__).__mro__)
+        return _find_base(type(layer.__self__).__mro__) or _find_by_super(layer)
     if not isinstance(cls, type):
         return _find_module(layer)
     if isinstance(layer, FunctionType) and (found := _find_module(layer)):
         return found  # It is a decorator around as_view(), and has only copied the attribute with the class.
+    if isinstance(layer, MethodType) and _find_name(layer) != "dispatch":
+        return _find_by_super(layer)  # The checks of dispatch run before the other methods of the view.
     inner = _bases_after(layer) if isinstance(layer, MethodType) else cls.__mro__
-    if isinstance(layer, MethodType) and (name := _find_name(layer)) != "dispatch":
-        # dispatch, which runs before the other methods of the view, checks access. So may a method that this one calls.
-        called = find_inherited(inner, name) if mentions(layer, "super") else ()
-        return find_access_decorator(*called)
     decorated = [vars(base).get("dispatch") for base in inner]
     handlers = [handler for method in methods for handler in find_inherited(cls.__mro__, method.lower())]
     return _find_base(inner) or find_access_decorator(*decorated, *handlers)
+
+
+def _find_by_super(method: MethodType) -> str | None:
+    """Return the module that checks access in a method that this one calls by ``super()``, or None."""
+    called = find_inherited(_bases_after(method), _find_name(method)) if mentions(method, "super") else ()
+    return find_access_decorator(*called)
 
 
 def _find_name(method: MethodType) -> str:

@@ -8,8 +8,11 @@ from uuid import uuid4
 
 import pytest
 from django.contrib.admin import AdminSite, ModelAdmin
+from django.contrib.auth.decorators import permission_required
 from django.contrib.auth.models import Group
-from django.urls import path
+from django.core.exceptions import PermissionDenied
+from django.urls import path, resolve
+from django.utils.decorators import method_decorator
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
@@ -84,6 +87,46 @@ def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user
         request.user, request.csrf_processing_done = admin_user, True
         response = model_admin.change_view(request, str(group.pk))
     assert (response.status_code, response["Idempotent-Replayed"]) == (302, "true")
+
+
+@pytest.mark.urls(__name__)
+def test_a_popup_that_names_its_object_by_another_field_is_not_replayed_without_the_right(committed, admin_user, rf):
+    locked: set[Group] = set()
+
+    class Groups(IdempotentModelAdmin):
+        def to_field_allowed(self, request, to_field):
+            return True
+
+        def has_change_permission(self, request, obj=None):
+            return obj not in locked
+
+        has_view_permission = has_change_permission
+
+    def send():
+        request = rf.post("/?_to_field=name", {"name": "staff", "_popup": "1", "_idempotency_key": "a-key"})
+        request.user, request.csrf_processing_done = admin_user, True
+        request.resolver_match = resolve("/admin/auth/group/staff/change/")
+        return Groups(Group, site).change_view(request, "staff")
+
+    group = Group.objects.create(name="staff")
+    send()
+    assert send()["Idempotent-Replayed"] == "true"
+    locked.add(group)
+    with pytest.raises(PermissionDenied):
+        send()
+
+
+def test_access_control_that_an_override_reaches_by_super_is_refused():
+    class Base(ModelAdmin):
+        @method_decorator(permission_required("auth.view_permission"))
+        def add_view(self, request, form_url="", extra_context=None): ...
+
+    class Groups(IdempotentModelAdmin, Base):
+        def add_view(self, request, form_url="", extra_context=None):
+            return super().add_view(request)
+
+    with pytest.raises(TypeError, match="checks access"):
+        Groups(Group, site)
 
 
 def test_the_policy_of_a_later_base_class_counts():
