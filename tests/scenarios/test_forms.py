@@ -320,6 +320,13 @@ def test_a_page_may_have_an_object_that_its_template_does_not_need(site):
     assert site.send().status_code == 200
 
 
+def test_a_page_may_show_a_dictionary_whose_items_are_attributes(site):
+    chart = type("Chart", (dict,), {})(labels=["May"], values=[1])
+    chart.__dict__ = chart
+    site.add(idempotent_view(endpoint="chart")(lambda request: page(request, None, chart=chart)))
+    assert site.send().status_code == 200
+
+
 def test_a_page_may_show_a_tree_whose_branches_know_their_parent(site):
     root = {"name": "root", "children": []}
     root["children"].append({"name": "branch", "parent": root})
