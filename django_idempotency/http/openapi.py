@@ -30,6 +30,9 @@ PROBLEM: dict[str, Any] = {
     "required": ["type", "title", "status", "detail"],
 }
 
+_KEY_PATTERN = f'^({BARE_KEY.pattern}|"{BARE_KEY.pattern}")$'
+"""Also with the quotes that the IETF's draft asks for, because a gateway may refuse what the schema does not allow."""
+
 _REPLAYED = {
     "description": "`true` if this is the recorded response to a retry.",
     "schema": {"type": "string", "enum": ["true"]},
@@ -101,7 +104,7 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
         "name": current().HEADER,
         "required": policy.required,
         "description": " ".join(sentences),
-        "schema": {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": f"^{BARE_KEY.pattern}$"},
+        "schema": {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": _KEY_PATTERN},
     }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from copy import deepcopy
@@ -244,6 +245,12 @@ def test_the_key_is_described_by_the_policy(generate, policy, says):
 
 def test_a_view_that_is_no_viewset_may_have_an_attribute_named_action(generate):
     assert keys_of(generate(lambda: view(action="approve").as_view())["post"])
+
+
+def test_the_schema_allows_a_key_with_quotes_and_without(generate):
+    (key,) = keys_of(generate(lambda: view().as_view())["post"])
+    allowed = [each for each in ("a-1", '"a-1"', '"a-1', "a,1") if re.search(key["schema"]["pattern"], each)]
+    assert allowed == ["a-1", '"a-1"']
 
 
 def test_an_optional_key(generate):
