@@ -79,7 +79,10 @@ SELECT 'EXECUTE on ' || name FROM unnest(%(functions)s::text[]) AS name
 WHERE NOT has_function_privilege(to_regproc(name), 'EXECUTE')
 UNION ALL
 SELECT 'a policy of row-level security on ' || name
-FROM unnest(ARRAY['idempotency_key', 'idempotency_key_in_flight', 'idempotency_key_sealed']) AS name
+FROM unnest(
+    ARRAY['idempotency_key', 'idempotency_key_in_flight', 'idempotency_key_sealed']
+    || CASE WHEN %(counts)s THEN ARRAY['idempotency_outcome_count', 'idempotency_oldest_in_flight'] END
+) AS name
 WHERE row_security_active(name) AND NOT EXISTS (
     SELECT FROM pg_policy, unnest(polroles) AS role  -- 0 is PUBLIC
     WHERE polrelid = name::regclass AND polpermissive AND CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END

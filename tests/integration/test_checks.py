@@ -1396,6 +1396,11 @@ class TestDatabases:
         role(*OF_KEYS, *OF_COUNTS)
         assert "needs a policy of row-level security on idempotency_key." in text(of_database())
 
+    def test_row_level_security_that_refuses_all_counts(self, cursor, role):
+        cursor.execute("ALTER TABLE idempotency_outcome_count ENABLE ROW LEVEL SECURITY")
+        role(*OF_KEYS, *OF_COUNTS)
+        assert "needs a policy of row-level security on idempotency_outcome_count." in text(of_database())
+
     def test_what_counts_take_is_needed_where_there_are_counts(self, cursor, role, settings):
         role(*OF_KEYS)
         said = text(of_database())
