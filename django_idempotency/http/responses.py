@@ -10,7 +10,7 @@ import json
 import logging
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, ValuesView
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from io import BytesIO
 from itertools import chain
 from typing import Any, cast
@@ -300,7 +300,7 @@ def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
 
 def _members(value: Any) -> Iterable[Any]:
     if _is_a(Mapping, value):
-        return list(ValuesView(value))  # An item may hide the method values(), if items are attributes too.
+        return list(type(value).values(value))  # If its items are attributes too, one may hide the method.
     return value if _is_a((list, tuple), value) else ()
 
 

@@ -321,7 +321,8 @@ def test_a_page_may_have_an_object_that_its_template_does_not_need(site):
 
 
 def test_a_page_may_show_a_dictionary_whose_items_are_attributes(site):
-    chart = type("Chart", (dict,), {})(labels=["May"], values=[1])
+    """It may also iterate over something else than its keys, as the lists of Stripe do."""
+    chart = type("Chart", (dict,), {"__iter__": lambda self: iter(self["values"])})(labels=["May"], values=[1])
     chart.__dict__ = chart
     site.add(idempotent_view(endpoint="chart")(lambda request: page(request, None, chart=chart)))
     assert site.send().status_code == 200
