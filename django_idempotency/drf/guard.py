@@ -294,8 +294,10 @@ def _name_handler(handler: Any, view: IdempotencyMixin) -> str:
     """Return the name of a handler, and the class of its object. Two classes may inherit one method."""
     while type(handler) is partial:
         handler = handler.func
-    owner = type(getattr(handler, "__self__", view))
-    return f"{getattr(handler, '__name__', '')} {getattr(handler, '__qualname__', '')} {owner.__qualname__}"
+    name = getattr(handler, "__name__", "")
+    owner = getattr(handler, "__self__", view if name else handler)  # A callable object has no name.
+    cls = owner if isinstance(owner, type) else type(owner)
+    return f"{name} {getattr(handler, '__qualname__', '')} {cls.__qualname__}"
 
 
 def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:

@@ -829,6 +829,12 @@ class Card:
     def refund(self, request):
         return Response(status=201)
 
+    __call__ = refund
+
+    @classmethod
+    def cancel(cls, request):
+        return Response(status=201)
+
 
 class PrepaidCard(Card):
     pass
@@ -837,8 +843,13 @@ class PrepaidCard(Card):
 @pytest.mark.wide
 @pytest.mark.parametrize(
     "handlers",
-    [(None, Card().post), (Card().refund, PrepaidCard().refund), (partial(Card().post), partial(Card().refund))],
-    ids=["the name of the usual one", "one inherited method", "partials"],
+    [
+        pytest.param((None, Card().post), id="the name of the usual one"),
+        pytest.param((Card().refund, PrepaidCard().refund), id="one inherited method"),
+        pytest.param((Card.cancel, PrepaidCard.cancel), id="one inherited class method"),
+        pytest.param((Card(), PrepaidCard()), id="callable objects"),
+        pytest.param((partial(Card().post), partial(Card().refund)), id="partials"),
+    ],
 )
 def test_two_handlers_that_initial_chooses_from_are_two_requests(site, handlers):
     def initial(view, request):
