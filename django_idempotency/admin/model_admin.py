@@ -22,6 +22,7 @@ from ..core.fingerprint import FingerprintRules
 from ..core.policy import IdempotencyPolicy
 from ..core.states import IdempotencyMode
 from ..http import idempotent_view
+from ..http.validation import find_access_decorator, find_inherited
 from ..keys import from_form
 
 if TYPE_CHECKING:
@@ -52,6 +53,11 @@ class IdempotentModelAdmin(_ModelAdmin):
         super().__init__(model, admin_site)
         if not hasattr(self, "idempotency_policy"):  # A default in the class would hide that of a later base class.
             self.idempotency_policy = IdempotencyPolicy()
+        if found := find_access_decorator(*find_inherited(type(self).__mro__, "changeform_view")):
+            raise TypeError(
+                f"{found} checks access in {type(self).__qualname__}.changeform_view, so a replay would skip it. Use "
+                "has_add_permission and has_change_permission instead."
+            )
         # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoints.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]

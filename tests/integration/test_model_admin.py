@@ -129,6 +129,15 @@ def test_access_control_that_an_override_reaches_by_super_is_refused():
         Groups(Group, site)
 
 
+def test_so_is_access_control_on_the_view_that_both_forms_share():
+    @method_decorator(permission_required("auth.view_permission"), name="changeform_view")
+    class Groups(IdempotentModelAdmin):
+        pass
+
+    with pytest.raises(TypeError, match="checks access"):
+        Groups(Group, site)
+
+
 def test_the_policy_of_a_later_base_class_counts():
     base = type("TenantAdmin", (ModelAdmin,), {"idempotency_policy": IdempotencyPolicy(required=True)})
     assert type("GroupAdmin", (IdempotentModelAdmin, base), {})(Group, site).add_view.idempotency_policy.required
