@@ -27,7 +27,7 @@ from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import is_cut_short, is_lost, is_out_of_reach, sqlstate, transient_cause
+from ..storage.errors import is_cut_short, is_lost, keeps_session, sqlstate, transient_cause
 from ..storage.leftovers import Leftovers
 from ..storage.resets import Resets
 from ..storage.transactions import within_test_case
@@ -212,7 +212,7 @@ class Claim:
         if why := transient_cause(error):
             # The traceback shows which statement it was. It may run into its time limit in each retry.
             logger.warning("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
-            if is_out_of_reach(error):
+            if not keeps_session(error):
                 self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
 

@@ -48,8 +48,8 @@ class RequestOutcome(str, Enum):
     """It came in the last quarter of the retention of its record. It also counts with its own outcome."""
 
     UNAVAILABLE = "unavailable"
-    """503: the database of the keys did not answer. If the request also counts as NEW, the view has run. A retry gets
-    its outcome, or runs it again if it was rolled back."""
+    """503: the database of the keys did not answer, or the view lost its session with any database. If the request
+    also counts as NEW, the view has run. A retry gets its outcome, or runs it again if it was rolled back."""
 
     OBSERVED = "observed"
     """It had a key and ran unprotected, by the setting OBSERVE_ONLY."""

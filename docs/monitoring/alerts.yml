@@ -76,7 +76,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.endpoint }} get 503: the database of the keys does not answer"
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.endpoint }} get 503: a database does not answer"
           why: >-
             Clients that retry survive one failure in a hundred. A failover of the database takes less than five minutes,
             and stays in the rate for five more.

@@ -6,6 +6,7 @@ import logging
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
+from select import select
 from unittest.mock import Mock
 from uuid import uuid4
 
@@ -153,12 +154,26 @@ def test_so_is_one_that_fails_at_the_seal(site, heard, mode):
     assert heard.take() == ["new", "unavailable"]
 
 
+def kill_session(cursor):
+    cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+
+
+def stay_silent(cursor):
+    cursor.execute("SET LOCAL idle_in_transaction_session_timeout = 20")
+    select([connection.connection], [], [], 30)  # until the server says that it ends the session
+    cursor.execute("SELECT 1")
+
+
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-@pytest.mark.parametrize("swallowed", [(), (OperationalError,)], ids=["raised", "swallowed"])
-def test_so_is_one_that_ends_the_session_of_the_view(site, heard, mode, swallowed):
+@pytest.mark.parametrize(
+    ("end", "swallowed"),
+    [(kill_session, ()), (kill_session, (OperationalError,)), (stay_silent, ())],
+    ids=["raised", "swallowed", "silent for too long"],
+)
+def test_so_is_one_that_ends_the_session_of_the_view(site, heard, mode, end, swallowed):
     def handle(call):
-        with suppress(*swallowed):
-            connection.cursor().execute("SELECT pg_terminate_backend(pg_backend_pid())")
+        with suppress(*swallowed), connection.cursor() as cursor:
+            end(cursor)
         return Reply(400, {})
 
     site.add(viewset(Handling(handle), {"mode": mode}))
