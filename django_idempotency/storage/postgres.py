@@ -79,7 +79,7 @@ _RELEASE_SEEN = (
 # The savepoint before the seal: a seal that fails never reaches COMMIT.
 _BEFORE_SEAL = "idempotency_before_seal"
 
-# How many claims a sweeper may find that are just being sealed, before it gives up for this round.
+# How often a statement is sent that meets a serialization failure each time.
 _TRIES = 20
 
 # Sessions whose transactions do not begin as READ COMMITTED. A claim finds out once for each session.
@@ -213,12 +213,8 @@ class PostgresStore:
             )
 
     def take_stale(self, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
-        # If the first claim is just being sealed, the next one may still be stale.
-        for _ in range(_TRIES):
-            with connections[self.alias].cursor() as cursor:
-                if _executed(cursor, _TAKE_STALE, (owner_token, lease, stale_after, 1)):
-                    return _first(cursor)
-        return None
+        with connections[self.alias].cursor() as cursor:
+            return _first(cursor) if _executed(cursor, _TAKE_STALE, (owner_token, lease, stale_after, 1)) else None
 
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         arguments = (owner_token, lease, seen.id, seen.owner_token, seen.lease_expires_at)
@@ -300,14 +296,20 @@ def _seal_and_commit_statement(retention: float, lease: float) -> str:
 
 
 def _executed(cursor: Any, statement: str, arguments: tuple[Any, ...]) -> bool:
-    """Return ``False`` if the claim was just being sealed, so that its row belongs to somebody else."""
-    try:
-        cursor.execute(statement, arguments)
-    except OperationalError as error:
-        if sqlstate(error) == JUST_MOVING:
-            return False
-        raise
-    return True
+    """Return ``False`` if others are changing the claim, ``True`` otherwise.
+
+    A serialization failure means that the claim has just been sealed. Under SERIALIZABLE, any other claim can cause one
+    too. So a statement that is a transaction of its own is sent again, and then finds what is true now.
+    """
+    for _ in range(_TRIES if cursor.db.get_autocommit() else 1):
+        try:
+            cursor.execute(statement, arguments)
+        except OperationalError as error:
+            if sqlstate(error) != JUST_MOVING:
+                raise
+        else:
+            return True
+    return False
 
 
 def _first(cursor: Any) -> Record | None:

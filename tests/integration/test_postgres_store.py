@@ -229,6 +229,17 @@ def test_releasing_a_row_that_is_being_sealed_releases_nothing(shared_lab, crowd
     assert owner.store.find(claim.id).response == CREATED
 
 
+def test_a_serialization_failure_that_is_no_seal_does_not_keep_the_key_taken(shared_lab, crowd, owner):
+    claim = owner.own(new_claim())
+    strict = Keys(shared_lab.session(server={"default_transaction_isolation": "serializable"}))
+    with owner.atomic():
+        assert owner.store.hold(claim.id, claim.owner_token, "any change of the row", sweep_after=0)
+        release = crowd.start(strict.release, claim)
+        shared_lab.until_waiting()
+    assert release.result(PATIENT) is True
+    assert owner.count(claim) == 0
+
+
 @pytest.mark.full
 def test_an_error_while_releasing_that_is_no_move_is_not_hidden(shared_lab):
     keys = Keys(shared_lab.session(server={"lock_timeout": "50ms"}))

@@ -7,13 +7,13 @@ from dataclasses import replace
 from uuid import uuid4
 
 import pytest
+from django.db import connections
 from hypothesis import HealthCheck, given, settings
 
 from django_idempotency.core.documents import as_document
 from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing, State
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.storage import postgres
 from tests.support.backends import on_both_stores, on_postgres, on_sqlite
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
@@ -316,20 +316,20 @@ def test_a_sweeper_passes_by_what_another_is_just_taking(alone, rival):
 
 
 @on_postgres
-def test_a_sweeper_passes_by_what_is_just_being_sealed_and_goes_on(alone, rival, monkeypatch):
+def test_a_sweeper_passes_by_what_is_just_being_sealed_and_goes_on(alone, rival):
     """40001: the row moved between the sweeper's look and its lock. Those behind it are there still."""
     sealing, stale_one = begun(alone, STARTED, lease=EARLIEST - 1), begun(alone, STARTED, lease=EARLIEST)
-    executed = postgres._executed
 
-    def just_moving(cursor, statement, arguments):
-        monkeypatch.setattr(postgres, "_executed", executed)
-        assert alone.seal(sealing) is Sealing.SEALED
-        return False
+    def fail(execute, sql, params, many, context):
+        return execute("DO $$ BEGIN RAISE serialization_failure; END $$", None, many, context)
 
-    monkeypatch.setattr(postgres, "_executed", just_moving)
-    assert take(rival).id == stale_one.id
-    monkeypatch.setattr(postgres, "_executed", lambda *ignored: False)
-    assert take(rival) is None, "it gives up in the end"
+    def fail_until_sealed(execute, *statement):
+        return fail(execute, *statement) if alone.seal(sealing) is Sealing.SEALED else execute(*statement)
+
+    with connections[rival.alias].execute_wrapper(fail):
+        assert take(rival) is None, "it gives up in the end"
+    with connections[rival.alias].execute_wrapper(fail_until_sealed):
+        assert take(rival).id == stale_one.id
 
 
 @on_postgres
