@@ -57,7 +57,7 @@ def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResp
         return response
     callbacks = cast("Any", response)._post_render_callbacks  # noqa: SLF001 - Django has no public name for them
     if callbacks:
-        replace_content(response, replacement)
+        fill_placeholder(response, replacement)
     for callback in callbacks:
         try:
             response = callback(response) or response

@@ -759,6 +759,17 @@ class TestData:
         site.add(viewset(Handling(answers()), {}, renderer_classes=[Text]))
         assert site.send(None).json()["result"]["type"].endswith("#missing-key")
 
+    @pytest.mark.wide
+    def test_a_callback_renders_a_refusal_as_json_whatever_the_view_renders(self, site):
+        def finalize_response(view, request, response):
+            response.add_post_render_callback(lambda response: seen.append(response.rendered_content))
+            return APIView.finalize_response(view, request, response)
+
+        seen = []
+        site.add(viewset(Handling(answers()), {}, renderer_classes=[TextRenderer], finalize_response=finalize_response))
+        refusal = site.send(None)
+        assert json.loads(seen[0]) == refusal.json()
+
     def test_errors_are_marked_as_such(self, site):
         site.add(viewset(Handling(raises(lambda: api_exception(402))), {}))
         first, replayed, refused = site.send(), site.send(), site.send(body={"other": 1})
