@@ -285,6 +285,8 @@ class Block:
         if self.atomic not in connection.atomic_blocks:
             self.obstacle = _find_obstacle(connection)
             self.atomic.__enter__()
+        elif not connection.commit_on_exit:  # Django has opened it while autocommit was off.
+            self.obstacle = _explain_autocommit(connection)
         self._depth = connection.atomic_blocks.index(self.atomic) + 1
         self.outermost = self._depth == 1
         """Whether the block ends with a COMMIT. Within a TestCase, it ends with a savepoint."""
@@ -343,12 +345,14 @@ def _find_obstacle(connection: BaseDatabaseWrapper) -> ImproperlyConfigured | No
             "transaction.on_commit() or a task's delay_on_commit(), or let it join the transaction: "
             "@once(mode=IdempotencyMode.ATOMIC, ...)."
         )
-    if not connection.get_autocommit():
-        return ImproperlyConfigured(
-            f"Autocommit is off on {connection.alias!r}, so atomic() ends without a COMMIT: a response would be sent "
-            "and not recorded. Leave AUTOCOMMIT on, and do not call set_autocommit(False) around a view."
-        )
-    return None
+    return None if connection.get_autocommit() else _explain_autocommit(connection)
+
+
+def _explain_autocommit(connection: BaseDatabaseWrapper) -> ImproperlyConfigured:
+    return ImproperlyConfigured(
+        f"Autocommit is off on {connection.alias!r}, so atomic() ends without a COMMIT: a response would be sent and "
+        "not recorded. Leave AUTOCOMMIT on, and do not call set_autocommit(False) around a view."
+    )
 
 
 class _RolledBack(Exception):

@@ -124,6 +124,35 @@ def test_transactions_that_somebody_manages_by_hand_are_refused(site, mode):
     assert (handler.entered, rows(), records()) == (0, 0, 0)
 
 
+def commit_by_hand(get_response):
+    def middleware(request):
+        (alias,) = (each.alias for each in connections.all() if each.settings_dict["ATOMIC_REQUESTS"])
+        transaction.set_autocommit(False, alias)
+        try:
+            return get_response(request)
+        finally:
+            transaction.commit(alias)
+            transaction.set_autocommit(True, alias)
+
+    return middleware
+
+
+@pytest.mark.parametrize("on_other", [False, True], ids=["the database of the key", "another one"])
+def test_a_middleware_that_commits_by_hand_around_atomic_requests_is_refused(
+    site, settings, in_atomic_requests, mode, other, on_other
+):
+    """Django's block is a savepoint then. Its end would count as the COMMIT, and the writes in it would be lost."""
+    alias = other if on_other else "default"
+    in_atomic_requests(True, alias)
+    settings.MIDDLEWARE = [f"{__name__}.commit_by_hand", *settings.MIDDLEWARE]
+    handler = Handling(answers())
+    site.add(function(handler, {"mode": mode}))
+    site.client("ann").raise_request_exception = True
+    with pytest.raises(ImproperlyConfigured, match=f"Autocommit is off on '{alias}'"):
+        site.send()
+    assert (handler.entered, rows(), records()) == (0, 0, 0)
+
+
 def test_a_block_around_one_of_two_databases_leaves_none_of_ours_open(site, in_atomic_requests, other):
     """What was begun before it was noticed would fail every later request of this thread."""
     in_atomic_requests(True, "default")
