@@ -117,6 +117,8 @@ def is_lost(state: str | None) -> bool:
 
 def is_cut_short(error: BaseException) -> bool:
     """Return ``True`` if a message with several statements may have ended after its COMMIT, ``False`` otherwise."""
+    if f"{error}" == "query_wait_timeout":  # PgBouncer had no free connection, so the server has seen nothing.
+        return False
     return is_out_of_reach(error) or sqlstate(error) == "57014"
 
 

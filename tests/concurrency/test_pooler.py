@@ -7,14 +7,15 @@ from functools import partial
 import pytest
 from django.db import connection, connections
 
-from django_idempotency.core.errors import TransactionConflict
+from django_idempotency.core.errors import StoreUnavailable, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from django_idempotency.storage import connecting
-from django_idempotency.storage.connecting import background_connection
+from django_idempotency.storage.connecting import background_connection, own_connection
+from django_idempotency.storage.transactions import transaction_on
 from tests.support.calls import ask
-from tests.support.modes import ATOMIC, TRANSACTIONAL
+from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
 from tests.support.payer import effects
 from tests.support.poolers import pgbouncer
 
@@ -63,6 +64,19 @@ def test_partitions_that_nobody_has_made_are_made_by_a_request(fresh, payer, ato
     # Authentication has begun the transactions, which end with the new partitions. So the first attempts get 503.
     pay_at_once(fresh, payer, ATOMIC, attempts=2)
     assert coverage.make_ahead("default").intervals == []
+
+
+@pytest.mark.thorough
+def test_a_claim_waits_only_once_for_a_pool_that_is_exhausted(fresh, caplog):
+    """A release would wait twice more, and add to the load, for a claim that has not reached the server."""
+    pay = once(key="{order}", mode=LEASED, name="pooler.wait")(lambda order: order)
+    assert fresh.start(pay, order=1).result(20) == 1
+    with own_connection("default") as busy, transaction_on(busy):
+        busy.cursor().execute("SELECT")
+        with pytest.raises(StoreUnavailable):
+            fresh.start(pay, order=2).result(20)
+    assert "query_wait_timeout" in caplog.text
+    assert "could not be released" not in caplog.text
 
 
 END_SESSION_AT_COMMIT = """
