@@ -297,7 +297,7 @@ def _name_handler(handler: Any, view: IdempotencyMixin) -> str:
     name = getattr(handler, "__name__", "")
     owner = getattr(handler, "__self__", view if name else handler)  # A callable object has no name.
     cls = owner if isinstance(owner, type) else type(owner)
-    return f"{name} {getattr(handler, '__qualname__', '')} {cls.__qualname__}"
+    return f"{name} {dotted_path(handler)} {dotted_path(cls)}"
 
 
 def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:

@@ -851,6 +851,14 @@ class PrepaidCard(Card):
     pass
 
 
+def charge_in(module):
+    def charge(request):
+        return Response(status=201)
+
+    charge.__module__ = module
+    return charge
+
+
 @pytest.mark.wide
 @pytest.mark.parametrize(
     "handlers",
@@ -860,6 +868,10 @@ class PrepaidCard(Card):
         pytest.param((Card.cancel, PrepaidCard.cancel), id="one inherited class method"),
         pytest.param((Card(), PrepaidCard()), id="callable objects"),
         pytest.param((partial(Card().post), partial(Card().refund)), id="partials"),
+        pytest.param((charge_in("stripe"), charge_in("paypal")), id="functions of two modules"),
+        pytest.param(
+            (Card().post, type("Card", (Card,), {"__module__": "paypal"})().post), id="classes of two modules"
+        ),
     ],
 )
 def test_two_handlers_that_initial_chooses_from_are_two_requests(site, handlers):
