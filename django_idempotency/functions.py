@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
-from .claims.claim import HandlerResult, find_current_claim
+from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .claims.transactions import RequestTransactions
 from .conf import current
@@ -215,10 +215,10 @@ def _register(name: str, function: Any) -> None:
 
 
 def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
-    connection, outer = connections[database_for(policy, request.scope)], find_current_claim()
+    connection, transactions = connections[database_for(policy, request.scope)], RequestTransactions(joins=True)
     depth = len(connection.atomic_blocks)
     try:
-        answer = _claim_and_act(request, policy, act)
+        answer = _act_or_replay(claim_key(request, policy, transactions), policy, act)
     except InProgress as error:
         # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
         if depth and connection.needs_rollback:
@@ -226,7 +226,7 @@ def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer
         raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.
-        if (claim := find_current_claim()) is not None and claim is not outer:
+        if (claim := find_current_claim()) is not None and claim.transactions is transactions:
             claim.abandon()
         for left_open in reversed(connection.atomic_blocks[depth:]):
             left_open.__exit__(RuntimeError, None, None)
@@ -237,8 +237,7 @@ def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer
     return answer
 
 
-def _claim_and_act(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
-    claimed = claim_key(request, policy, RequestTransactions(joins=True))
+def _act_or_replay(claimed: Claim | Replay, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
     if isinstance(claimed, Replay):
         return _replay(claimed.response, policy)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
@@ -19,6 +20,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
 from example_project.payments.models import Transfer
+from tests.support.crowds import Crowd
 
 from .site import assert_replays, effect, records, rows
 from .ways import Reply, function, viewset
@@ -130,6 +132,34 @@ def test_a_claim_that_asgiref_has_copied_to_the_worker_ends_all_the_same(site, i
     first, again = (copies[0].run(site.send) for _ in range(2))
     assert first.status_code == 201
     assert_replays(again, first)
+
+
+@postgres_only
+def test_a_function_in_a_thread_with_a_copied_context_ends_only_its_own_claim(site):
+    """Its caller has ended meanwhile, so that the claim of the view is the next one in that context."""
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    @once(key="{order}", name="leftovers.receipt")
+    def send_receipt(order):
+        has_begun.set()
+        return may_end.wait(20)
+
+    @once(key="{order}", name="leftovers.book", mode=IdempotencyMode.ATOMIC)
+    def book(order):
+        receipts.append(crowd.start(copy_context().run, send_receipt, order))
+        assert has_begun.wait(20)
+
+    def handle(call):
+        book(7)
+        may_end.set()
+        assert receipts[0].result(20)
+        return Reply(201, {"id": effect().pk})
+
+    receipts = []
+    site.add(viewset(handle, {}))
+    with Crowd(1) as crowd:
+        assert site.send().status_code == 201
+        assert crowd.start(lambda: (rows(), records())).result(20) == (1, 3), "as another session sees it"
 
 
 @postgres_only
