@@ -32,7 +32,7 @@ from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight, needs_review
 from ..storage.connecting import drop_after, drop_lost_sessions
-from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach
+from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
 from ..storage.schema import is_missing
 from ..storage.transactions import is_used
 from .atomic import AtomicClaim
@@ -240,8 +240,10 @@ def report_outage(error: DatabaseFailure) -> StoreUnavailable:
 
 def _log_outage(alias: str, error: Exception) -> None:
     advice = advise_to_migrate(alias) if is_missing(error) else f"Run manage.py check --database {alias} for details."
-    # Only the message says why there is no session, such as too many clients. Others may quote values of a row.
-    cause = f"{error_class(error)}: {error}" if is_out_of_reach(error) else error_class(error)
+    cause = error_class(error)
+    # Only the message says why there is no session, or that MariaDB or SQLite is locked. Others may quote a row.
+    if is_out_of_reach(error) or (cause == "OperationalError" and may_pass(error)):
+        cause = f"{cause}: {error}"
     logger.error("Keys cannot be kept on %r: %s. %s", alias, cause, advice)
 
 

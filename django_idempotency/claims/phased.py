@@ -204,7 +204,8 @@ class PhasedClaim(CommittedClaim):
         :param sweep_after: seconds until a sweeper may take over. None if only a person can decide.
         :param end_lease: the next request with the key may take over at once.
         """
-        logger.error("%s is held: %s", self.row.id, reason, exc_info=cause)
+        of_call = self.doubt.__cause__ if isinstance(self.doubt, UnansweredCall) else None
+        logger.error("%s is held: %s", self.row.id, reason, exc_info=cause or of_call)
         self.ended = RequestOutcome.HELD
         self.stop_renewal()
         try:

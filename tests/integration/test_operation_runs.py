@@ -294,6 +294,15 @@ def _raised(answer):
     return answer
 
 
+@pytest.mark.wide
+def test_the_log_has_the_traceback_of_a_call_that_has_failed(workshop, caplog):
+    """It may be a fault of the project, such as a missing setting, that holds each payment."""
+    error = AttributeError("BANK_URL")
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(silent(workshop, error=error))
+    assert [record.exc_info[1] for record in caplog.records if record.exc_info] == [error]
+
+
 def test_a_call_without_an_answer_is_held_and_says_no_more_than_its_kind(workshop):
     called = silent(workshop)
     with pytest.raises(OutcomeUnknown) as caught:
