@@ -15,7 +15,7 @@ from django.db.transaction import TransactionManagementError
 
 from ..core.contexts import contextmanager
 from ..core.errors import TransactionConflict
-from .errors import keeps_session
+from .errors import has_no_room, keeps_session
 from .transactions import has_lost_session
 
 Result = TypeVar("Result")
@@ -73,8 +73,13 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
         if connection.in_atomic_block:
             raise
         drop_after(error, connection)
-        with _past_the_pool(connection):
-            return act()
+        try:
+            with _past_the_pool(connection):
+                return act()
+        except DatabaseFailure as refusal:
+            if getattr(connection, "pool", None) is None or not has_no_room(refusal):
+                raise
+        return act()  # The pool has replaced the broken connection, and so has taken the last one that is allowed.
 
 
 @contextmanager

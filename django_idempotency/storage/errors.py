@@ -102,6 +102,11 @@ def is_out_of_reach(error: BaseException) -> bool:
     return is_lost(state) and has_state
 
 
+def has_no_room(error: BaseException) -> bool:
+    """Return ``True`` if PostgreSQL has refused a connection because it has too many, ``False`` otherwise."""
+    return any(words in f"{error}" for words in ("too many", "connection slots"))  # Such errors have no SQLSTATE.
+
+
 def may_hide_outage(error: BaseException | None) -> bool:
     """Return ``True`` for an error of pydantic, which keeps only the text of one that comes while it reads a row."""
     return type(error).__module__.startswith("pydantic")

@@ -25,6 +25,7 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
 from django_idempotency.storage.connecting import background_connection, repeat_if_broken
 from django_idempotency.storage.postgres import PostgresStore
+from tests.support.backends import on_sqlite
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
 from tests.support.waiting import eventually
@@ -86,6 +87,15 @@ def test_the_log_says_why_the_server_gives_no_session(in_use, begin, caplog):
     assert "no_such_database" not in refused.value.detail
 
 
+@pytest.mark.wide
+@on_sqlite
+def test_the_log_says_that_sqlite_is_locked(keys, rival, begin, caplog):
+    """A check that somebody runs later finds nothing."""
+    with rival.atomic(), pytest.raises(StoreUnavailable):
+        begin(keys.alias)
+    assert "OperationalError: database is locked" in caplog.text
+
+
 def test_while_a_claim_waits_no_other_database_is_held_up(lab, begin, monkeypatch):
     """One of ATOMIC_REQUESTS may be a file that has one writer at a time."""
     alias, other = lab.session(), lab.session()
@@ -142,6 +152,29 @@ def test_a_session_that_a_time_limit_has_ended_is_not_used_again(lab):
     lab.do("BEGIN", alias=alias)
     eventually(lambda: not lab.ask(f"SELECT count(*) FROM pg_stat_activity WHERE pid = {session}"), "its end")
     assert repeat_if_broken(connections[alias], lambda: lab.ask("SELECT 1", alias=alias)) == 1
+
+
+@pytest.mark.thorough
+def test_a_statement_is_repeated_through_a_pool_that_has_all_connections_which_are_allowed(lab):
+    """Otherwise, an operation would lose the answer of a bank."""
+    role = lab.role("pooled")
+    lab.do(f"CREATE ROLE \"{role}\" LOGIN PASSWORD 'pooled' CONNECTION LIMIT 1")
+    alias = lab.session(USER=role, PASSWORD="pooled", CONN_MAX_AGE=0, options={"pool": {"min_size": 1}})
+    pooled = connections[alias]
+
+    def ask():
+        if connections[alias] is not pooled:
+            eventually(lambda: pooled.pool.get_stats()["pool_available"], "the pool has a new connection")
+        return lab.ask("SELECT 1", alias=alias)
+
+    try:
+        pooled.ensure_connection()
+        break_connection(alias)
+        assert repeat_if_broken(pooled, ask) == 1
+    finally:
+        pooled.close()
+        pooled.close_pool()
+        lab.do(f'DROP ROLE "{role}"')
 
 
 @pytest.mark.thorough
