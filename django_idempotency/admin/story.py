@@ -11,6 +11,7 @@ from typing import Any
 from django.contrib.admin.models import LogEntry
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
+from ..core.headers import RAISED
 from ..core.progress import StepKind
 from ..recovery.display import ON_SCREEN, find_state, format_time
 
@@ -105,7 +106,7 @@ def judge(key: Any) -> Verdict:
     if _is_page(key, headers):
         return _SHOWN
     is_forgotten = key.response_body is None and not headers  # It may have been a page.
-    if status == 202 or (status == 200 and is_forgotten):
+    if status == 202 or (status == 200 and is_forgotten) or RAISED in headers.items():
         return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 

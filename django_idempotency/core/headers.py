@@ -25,6 +25,9 @@ NEVER_REPLAYED_PREFIXES = ("access-control-", "ratelimit", "x-ratelimit", "x-rat
 PACKED = (":packed", "true")
 """Among the headers of a record, this notes that a codec has packed its body."""
 
+RAISED = (":raised", "true")
+"""This notes that a status below 400 was made of an exception. Some projects send each refusal with 200."""
+
 
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None

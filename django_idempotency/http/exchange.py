@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
@@ -34,6 +34,7 @@ from ..core.errors import (
     TransactionConflict,
 )
 from ..core.fingerprint import Content, EmptyBody
+from ..core.headers import RAISED
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
@@ -267,7 +268,9 @@ class Exchange:
         def record() -> RecordedResponse:
             if final.status_code < 500:  # as SessionMiddleware decides
                 self._session.save_with_effect()
-            return (capture_unrendered or capture)(final, claimed.policy)
+            recorded = (capture_unrendered or capture)(final, claimed.policy)
+            is_disguised = exception is not None and final.status_code < 400
+            return replace(recorded, headers=(*recorded.headers, RAISED)) if is_disguised else recorded
 
         result = HandlerResult(
             status,

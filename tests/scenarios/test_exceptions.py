@@ -6,12 +6,15 @@ import pytest
 from django.core.exceptions import ValidationError
 from django.db import OperationalError, connection
 from django.http import Http404
-from rest_framework.exceptions import NotFound, ValidationError as RestValidationError
+from rest_framework.exceptions import APIException, NotFound, ValidationError as RestValidationError
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
+from django_idempotency.admin.story import judge
 from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.storage.ages import with_ages
 from example_project.payments.models import Transfer
 
 from .site import assert_replays, effect, records, rows
@@ -61,6 +64,14 @@ def test_an_error_that_can_pass_leaves_the_key_free(site, error, rendered):
     assert site.send().status_code == rendered
     assert (rows(), records()) == (0, 0)
     assert site.send().json() == {"code": "paid"}
+
+
+@pytest.mark.wide
+def test_support_is_not_told_that_a_decline_in_an_envelope_went_through(site):
+    site.add(view([type("PaymentRequired", (APIException,), {"status_code": 402})()], 200))
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert judge(with_ages(IdempotencyKey.objects.all()).get()).title == "Answered without a result"
 
 
 class Unprocessable(RestValidationError):
