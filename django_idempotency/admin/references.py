@@ -18,6 +18,7 @@ from django.http import HttpRequest
 from django.urls import reverse
 
 from ..core.operations import registry
+from ..core.progress import StepKind
 from ..core.scope import endpoint_of
 from ..recovery.display import describe_request
 from ..storage.schema import is_missing
@@ -39,8 +40,8 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
     """
     caller = _find_caller(key, site, request)
     found: dict[str, Reference] = {}
-    for name, value, is_id in _read_ids(key):
-        reference = _find_row(key, site, request, name, value)
+    for name, value, is_id, is_ours in _read_ids(key):
+        reference = _find_row(key, site, request, name if is_ours else "", value)
         if reference is None and is_id:
             reference = Reference(name.replace("_", " "), value)
         if reference is not None:
@@ -55,20 +56,21 @@ def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference |
     return None
 
 
-def _read_ids(key: Any) -> Iterator[tuple[str, str, bool]]:
-    """Yield a name, a value, and whether the record calls it an id."""
+def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
+    """Yield a name, a value, whether the record calls it an id, and whether it is ours, and not of another system."""
     for step in key.steps or ():
         name, result = str(step.get("name")), step.get("result")
+        is_ours = step.get("kind") != StepKind.CALL.value
         if isinstance(result, dict):
             for field, value in result.items():
                 if (field == "id" or field.endswith("_id")) and _may_be_id(value):
-                    yield name if field == "id" else field.removesuffix("_id"), str(value), True
+                    yield name if field == "id" else field.removesuffix("_id"), str(value), True, is_ours
         elif _may_be_id(result):
-            yield name, str(result), False
+            yield name, str(result), False, is_ours
     # Only a 201 is about a row that the endpoint is named after. An action "refund" may answer with its order.
     made = describe_request(key).rpartition(", ")[2].lower() if key.response_status == 201 else ""
     for value in _read_answer(key):
-        yield made, value, False
+        yield made, value, False, True
 
 
 def _read_answer(key: Any) -> Iterator[str]:

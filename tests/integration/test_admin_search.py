@@ -282,6 +282,13 @@ class TestStory:
             key = answered(alice, key=str(status), endpoint=endpoint, status=status, response_body=body)
             assert (link in support.get(page_of(key)).content.decode()) is (status == 201)
 
+    def test_a_number_of_another_system_names_no_row(self, support):
+        stranger = User.objects.create_user("stranger")
+        link, scope = f'href="/admin/auth/user/{stranger.pk}/change/"', "everyone django.contrib.auth.tasks.join:RUN"
+        for kind in ("phase", "call"):
+            key = held(steps=[{"name": "user", "kind": kind, "done": True, "result": {"id": stranger.pk}}], scope=scope)
+            assert (link in support.get(page_of(key)).content.decode()) is (kind == "phase")
+
     @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL has schemas")
     def test_rows_of_a_table_that_only_the_schemas_of_tenants_have_are_left_out(self, support, alice):
         key = answered(alice, response_body=b'{"id": "%s"}' % str(uuid4()).encode())
