@@ -88,12 +88,10 @@ def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:
     return policies
 
 
-def _urls_of(view: ViewInUse) -> Iterator[str]:
+def _urls_of(view: ViewInUse) -> list[str]:
     # Only here, since it imports the admin.
     from django.contrib.admindocs.views import simplify_regex
 
-    for route in view.routes:
-        url = simplify_regex(route)
-        # The REST framework adds a second URL to each view, for a suffix such as .json.
-        if len(view.routes) == 1 or "format>" not in url:
-            yield url
+    urls = [simplify_regex(route) for route in view.routes]
+    # The REST framework adds a second URL to each view, for a suffix such as .json.
+    return [url for url in urls if "format>" not in url] or urls

@@ -134,6 +134,12 @@ def test_viewsets(settings):
     ]
 
 
+def test_a_view_is_listed_if_each_of_its_urls_has_a_format(settings):
+    urls = include([path("send/<str:format>/", Form.as_view())])
+    serve(settings, path("v1/", urls), path("v2/", urls))
+    assert listed(protected=False) == ["POST /v1/send/<str:format>/", "POST /v2/send/<str:format>/"]
+
+
 def test_plain_views_are_listed_by_the_methods_that_they_take(settings):
     serve(
         settings,
