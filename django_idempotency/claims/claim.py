@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from uuid import UUID
 
+from asgiref.sync import SyncToAsync
 from django.db import Error as DatabaseFailure, IntegrityError, connections
 
 from ..core.contexts import contextmanager
@@ -156,6 +157,7 @@ class Claim:
         """Prepare what the handler needs, after the key is claimed. An operation that it calls finds this claim."""
         self.outer = find_current_claim()
         current_claim.set(self)
+        shield_coroutines()
         self.begin()
         self.leftovers.watch({connections[self.store.alias], *self.transactions.connections})
         self._arrival = arrival
@@ -320,6 +322,12 @@ def find_current_claim() -> Claim | None:
     while claim is not None and claim.is_over:
         claim = claim.outer
     return claim
+
+
+def shield_coroutines() -> None:
+    """Let what this thread awaits by ``async_to_sync()`` run to its end, even if the client of the request hangs up."""
+    # asgiref cancels the tasks in this list, and has no public switch. It sets a new one with each call in a thread.
+    SyncToAsync.threadlocal.task_context = None
 
 
 def is_rolled_back(error: Exception) -> bool:

@@ -12,7 +12,7 @@ from contextvars import copy_context
 from types import MethodType
 from typing import Any
 
-from asgiref.sync import SyncToAsync, async_to_sync, iscoroutinefunction, sync_to_async
+from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
@@ -45,12 +45,6 @@ def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
         or (resolved.required and not current().OBSERVE_ONLY)
         or resolved.mode is IdempotencyMode.PHASED
     )
-
-
-def shield_coroutines() -> None:
-    """Let what this synchronous view awaits by ``async_to_sync()`` run to its end, even if its client hangs up."""
-    # asgiref cancels the tasks in this list, and has no public switch. It sets a new one with each call in a thread.
-    SyncToAsync.threadlocal.task_context = None
 
 
 def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., HttpResponseBase]:

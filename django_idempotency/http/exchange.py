@@ -45,7 +45,6 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class, is_out_of_reach
-from .asynchronous import shield_coroutines
 from .bodies import broken_body_refused, keep_place, lend_body, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
@@ -217,7 +216,6 @@ class Exchange:
                 return replay(claimed.response, policy, self._request)
             self._claim = claimed
             self._session.note_key()
-            shield_coroutines()
         except ResponseNotStored as error:
             error.record_id = record_id(request.scope, request.key)
             raise

@@ -14,6 +14,7 @@ from uuid import uuid4
 
 from django.db import connections, transaction
 
+from ..claims.claim import shield_coroutines
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.documents import as_document
@@ -113,6 +114,7 @@ def sweep_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]) 
     with _deciding(store, seen, note):
         record = _take_over(store, seen)
     logger.warning("%s is swept on behalf of a person.", seen.id)
+    shield_coroutines()
     # After the transaction, because the sweep may ask other systems.
     return sweep_claim(store, record)
 

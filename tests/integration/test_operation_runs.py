@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import threading
@@ -12,6 +13,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import IntegrityError, connections, transaction
 from django.utils import timezone
 
@@ -702,6 +704,46 @@ def test_after_a_deployment_is_taken_back_it_goes_on_when_a_person_says_so(works
 
 
 @pytest.mark.full
+@pytest.mark.wide
+@pytest.mark.parametrize("by_person", [False, True], ids=["called by a view", "swept in the admin"])
+def test_a_client_that_hangs_up_under_asgi_cancels_no_call(workshop, by_person):
+    requests, has_ended, failures = [], threading.Event(), [LookupError()] * by_person
+
+    async def ask_bank(key):
+        requests[0].cancel()  # as Django does
+        for _ in range(10):
+            await asyncio.sleep(0)
+        return "yes"
+
+    def pay(op, *, amount):
+        op.phase("reserve", lambda: None)
+        op.phase("check", lambda: failures and _raised(failures.pop()))
+        answer = op.call("authorise", async_to_sync(ask_bank))
+        return op.finish(lambda: answer)
+
+    called = workshop.declare(pay)
+    act = partial(workshop.run, called, amount=5)
+    if by_person:
+        with pytest.raises(OutcomeUnknown):
+            act()
+        row = workshop.row()
+        seen = ClaimVersion(row.pk, row.owner_token, row.lease_expires_at)
+        act = partial(decisions.sweep_by_person, workshop.alias, seen, lambda: None)
+
+    def view():
+        try:
+            act()
+        finally:
+            has_ended.set()
+
+    async def serve():
+        requests.append(asyncio.ensure_future(sync_to_async(view)()))
+        await asyncio.to_thread(has_ended.wait, 20)
+
+    async_to_sync(serve)()
+    assert workshop.record(called).state is State.SEALED
+
+
 def test_new_steps_at_the_end_are_no_change(workshop):
     def longer(op, *, amount):
         op.phase("reserve", lambda: workshop.effect("again"))
