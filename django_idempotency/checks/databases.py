@@ -159,8 +159,8 @@ def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
         "E032",
         f"{alias!r} lacks {', '.join(missing)}.",
         "The migrations create them: do not replace these by MIGRATION_MODULES, and restore dumps with their "
-        f"functions. If a dump was restored without the tables, run manage.py migrate --fake {_APP} zero "
-        f"--database {alias}, and then migrate {_APP} --database {alias}.",
+        "functions. If a dump was restored without the table of keys, drop the other idempotency_ tables, run "
+        f"manage.py migrate --fake {_APP} zero --database {alias}, and then migrate {_APP} --database {alias}.",
     )
 
 

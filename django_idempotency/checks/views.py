@@ -51,8 +51,9 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             yield found(
                 "E022",
                 "atomic() is around a view that has to open its own transaction, so each request with a key fails.",
-                "Remove the decorator or the mixin from the view: it runs in a transaction already. With "
-                "django-reversion, open reversion.create_revision() in the handler.",
+                "Move atomic() onto the handlers, or below idempotent_view. Do not just remove it: requests without a "
+                "key still need it. With django-reversion, replace RevisionMixin by reversion.create_revision() in the "
+                "handlers.",
                 view.name,
             )
     for middleware in _middleware() if protected else ():
@@ -60,9 +61,10 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             yield found(
                 "W043",
                 "This middleware seems to open a transaction around each request. Each request with a key fails then.",
-                "Leave protected views out. With django-reversion, let request_creates_revision() return False for "
-                "them, and open reversion.create_revision() in the handler. Silence this check then, and also if the "
-                "transaction ends before the view begins.",
+                "Leave protected views out, and put atomic() onto their handlers, for requests without a key. With "
+                "django-reversion, let request_creates_revision() return False for them, and open "
+                "reversion.create_revision() in the handlers. Silence this check then, and also if the transaction "
+                "ends before the view begins.",
                 dotted_path(middleware),
             )
 
