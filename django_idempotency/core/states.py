@@ -69,7 +69,7 @@ class Record:
     key: str
     state: State
     mode: IdempotencyMode
-    fingerprint: bytes
+    fingerprint: bytes = field(repr=False)
     fingerprint_scheme: int
     owner_token: UUID
     attempts: int
@@ -150,7 +150,7 @@ class ClaimRow:
     id: UUID
     scope: str
     key: str
-    fingerprint: bytes
+    fingerprint: bytes = field(repr=False)  # A reader of error reports could use it to guess a PIN in the request.
     fingerprint_scheme: int
     owner_token: UUID
     mode: IdempotencyMode

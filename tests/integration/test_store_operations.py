@@ -243,6 +243,13 @@ def test_the_longest_lapsed_come_first_and_no_more_than_asked_for(alone):
 
 
 @on_both_stores
+def test_a_report_that_shows_a_claim_or_its_record_shows_no_fingerprint(alone):
+    claim = begun(alone, STARTED)
+    shown = f"{claim!r} {alone.store.find(claim.id)!r}"
+    assert shown.count(str(claim.id)) == 2
+    assert repr(claim.fingerprint) not in shown
+
+
 def test_listing_what_is_stale_changes_nothing(alone):
     claim = begun(alone, RESERVED, STARTED, lease=EARLIEST)
     before = row(alone, claim).__dict__
