@@ -24,7 +24,7 @@ from rest_framework.views import APIView
 from ..claims.claim import find_current_claim
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
-from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, ResolvedPolicy
+from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
 from ..http.bodies import stop_keeping
@@ -195,7 +195,7 @@ class Guard:
         try:
             policy = find_policy(self._view, method, getattr(self._view, method, None), self._view.request)
         except Exception:  # noqa: BLE001 - The policy may need the caller, or something else that initial() has not set.
-            return None if method.upper() in SAFE_METHODS else _name_endpoint(self._view, method)
+            return _name_endpoint(self._view, method) if method.upper() in UNSAFE_METHODS else None
         return None if policy is None else _name_endpoint(self._view, method, policy.endpoint)
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:

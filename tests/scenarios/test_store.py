@@ -179,6 +179,9 @@ class TestOutOfReach:
         site.client("ann")
         with database_down():
             assert_unavailable(site.send())
+            assert site.send(method="MADE-UP").status_code == 500, (
+                "or each such name would be an endpoint in the counts"
+            )
 
     @postgres_only  # closing it ends a database in memory
     def test_the_only_database_there_is(self, site, monkeypatch, mode):
