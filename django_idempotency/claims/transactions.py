@@ -341,9 +341,9 @@ def _find_obstacle(connection: BaseDatabaseWrapper) -> ImproperlyConfigured | No
             f"An atomic() block on {connection.alias!r} is open around an idempotent view, a function under @once, an "
             "operation or a sweep. If it rolled back later, the recorded response would be lost after it was sent. "
             "Look for a decorator, a middleware, or a calling view that is idempotent itself or has ATOMIC_REQUESTS. "
-            "Move the block into the view, where requests without a key still need it. Or call the function after the "
-            "block, by transaction.on_commit() or a task's delay_on_commit(), or let it join the transaction: "
-            "@once(mode=IdempotencyMode.ATOMIC, ...)."
+            "Around a view, move the block into it, because requests without a key still need it. Around an operation, "
+            "remove it. Call a function after the block, by transaction.on_commit() or a task's delay_on_commit(), or "
+            "let it join the transaction: @once(mode=IdempotencyMode.ATOMIC, ...)."
         )
     return None if connection.get_autocommit() else _explain_autocommit(connection)
 
