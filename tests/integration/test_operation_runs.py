@@ -704,7 +704,6 @@ def test_after_a_deployment_is_taken_back_it_goes_on_when_a_person_says_so(works
 
 
 @pytest.mark.full
-@pytest.mark.wide
 @pytest.mark.parametrize("by_person", [False, True], ids=["called by a view", "swept in the admin"])
 def test_a_client_that_hangs_up_under_asgi_cancels_no_call(workshop, by_person):
     requests, has_ended, failures = [], threading.Event(), [LookupError()] * by_person
@@ -744,6 +743,7 @@ def test_a_client_that_hangs_up_under_asgi_cancels_no_call(workshop, by_person):
     assert workshop.record(called).state is State.SEALED
 
 
+@pytest.mark.full
 def test_new_steps_at_the_end_are_no_change(workshop):
     def longer(op, *, amount):
         op.phase("reserve", lambda: workshop.effect("again"))

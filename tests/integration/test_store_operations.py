@@ -250,6 +250,7 @@ def test_a_report_that_shows_a_claim_or_its_record_shows_no_fingerprint(alone):
     assert repr(claim.fingerprint) not in shown
 
 
+@on_both_stores
 def test_listing_what_is_stale_changes_nothing(alone):
     claim = begun(alone, RESERVED, STARTED, lease=EARLIEST)
     before = row(alone, claim).__dict__
