@@ -55,7 +55,7 @@ class DecisionPages(KeyPages):
         form = decision.form(request.POST or None, initial=shown)
         if request.method == "POST" and form.is_valid():
             self._carry_out(request, key, decision, form)
-            if self.get_object(request, unquote(object_id)) is None:  # It is released, and has no page any more.
+            if self.get_object(request, unquote(object_id)) is None:  # It is released.
                 return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         elif request.method == "POST" or _has_expired(key):
             return self._ask(request, key, decision, form)

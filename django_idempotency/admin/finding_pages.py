@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
+from uuid import UUID
 
 from django.contrib.auth import get_permission_codename, get_user_model
 from django.core.exceptions import FieldDoesNotExist, PermissionDenied, ValidationError
@@ -24,8 +25,18 @@ from ..recovery.display import ON_SCREEN, describe_caller, describe_request, fin
 from ..scopes import name_user
 from ..storage.transactions import time_limit
 from .base import KeyPages, databases_of, is_unreadable, require_checked
+from .story import tell_decisions
 
 _MOST_USERS = 20
+
+
+class _Result(NamedTuple):
+    answer: str
+    """What to say if there is not exactly one record."""
+
+    found: Sequence[Any] = ()
+    decisions: Sequence[tuple[str, str]] = ()
+    """What people have decided about a record that is gone."""
 
 
 class FindingPages(KeyPages):
@@ -35,7 +46,7 @@ class FindingPages(KeyPages):
             raise PermissionDenied
         # PostgreSQL takes no NUL.
         customer, key = (request.GET.get(name, "").replace("\0", "").strip() for name in ("customer", "key"))
-        found, answer = _search(request, customer, key, sees_users=_may_view_users(request))
+        answer, found, decisions = _search(request, customer, key, sees_users=_may_view_users(request))
         if len(found) == 1:
             return HttpResponseRedirect(self.address_of(found[0]))
         context = {
@@ -43,6 +54,7 @@ class FindingPages(KeyPages):
             "customer": customer,
             "key": key,
             "answer": answer,
+            "events": decisions,
             "found": [
                 (
                     self.address_of(each),
@@ -63,15 +75,15 @@ def _may_view_users(request: Any) -> bool:
     return any(request.user.has_perm(f"{meta.app_label}.{name}") for name in names)
 
 
-def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool) -> tuple[list[Any], str]:
-    """Return the records, and what to say if there is not exactly one.
+def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool) -> _Result:
+    """Search each database whose keys this person may see.
 
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
     try:
         key = parse_key(text)
     except MalformedKey:
-        return [], _("This is neither a key nor a reference.") if text else ""
+        return _Result(_("This is neither a key nor a reference.") if text else "")
     # The text may be a principal itself, such as company:7.
     callers = [customer, *(_find_users(customer) if sees_users else ())] if customer else []
     found, unread = [], []
@@ -84,10 +96,15 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
                 raise
             unread.append(alias)
     if found:
-        return found, _("Several customers use this key. Whose is it?")
+        return _Result(_("Several customers use this key. Whose is it?"), found)
     if unread:
-        return [], _("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread)
-    return [], _explain_absence(customer, is_user=len(callers) > 1, sees_users=sees_users)
+        return _Result(_("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread))
+    if decisions := tell_decisions(_possible_ids(key, callers)):
+        gone = _(
+            "The record of this request is gone. Read its history, and look at the payments before they pay again."
+        )
+        return _Result(gone, decisions=decisions)
+    return _Result(_explain_absence(customer, is_user=len(callers) > 1, sees_users=sees_users))
 
 
 def _explain_absence(customer: str, *, is_user: bool, sees_users: bool) -> str:
@@ -109,9 +126,14 @@ def _look_into(alias: str, key: str, callers: list[str]) -> list[Any]:
     if callers:
         # by_credential adds a slash and the credential to the user.
         ours = tuple(f"{escape_principal(caller)}{end}" for caller in callers for end in " /")
-        found = {pk: each for pk, each in found.items() if pk == finding.as_id(key) or each.scope.startswith(ours)}
-        found |= {each.pk: each for each in finding.find_of_caller(alias, callers, _known_endpoints(), key)}
+        found = {pk: each for pk, each in found.items() if each.scope.startswith(ours)}
+        found |= {each.pk: each for each in finding.find_by_ids(alias, _possible_ids(key, callers))}
     return list(found.values())
+
+
+def _possible_ids(key: str, callers: list[str]) -> list[UUID]:
+    of_callers = finding.possible_ids(callers, _known_endpoints(), key) if callers else []
+    return [*of_callers, *filter(None, [finding.as_id(key)])]
 
 
 def _find_users(customer: str) -> Iterator[str]:

@@ -7,7 +7,7 @@ from typing import Any
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.html import format_html_join
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
@@ -16,9 +16,11 @@ from ..core.headers import is_header_name
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
+from ..recovery.finding import as_id
+from .base import database_of
 from .decision_pages import DecisionPages
 from .references import find_references
-from .story import describe_told, judge, tell_story
+from .story import describe_told, judge, tell_decisions, tell_story
 
 _MOST_OF_A_BODY = 20_000
 
@@ -34,7 +36,11 @@ class SingleKeyPages(DecisionPages):
         self, request: HttpRequest, object_id: str, form_url: str = "", extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         key = self.get_object(request, unquote(object_id))
-        context = {} if key is None or not self.has_view_permission(request, key) else self._describe(request, key)
+        may_view = self.has_view_permission(request, key)
+        if key is None and may_view and (pk := as_id(object_id)) and tell_decisions([pk]):
+            # "Recent actions" links here, also if the key was released, or is in another database.
+            return HttpResponseRedirect(self.address(database_of(request), "find", key=str(pk)))
+        context = self._describe(request, key) if key is not None and may_view else {}
         return super().change_view(request, object_id, form_url, {**(extra_context or {}), **context})
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:

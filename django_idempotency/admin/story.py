@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone as timezones
 from http.client import responses
 from typing import Any
+from uuid import UUID
 
 from django.contrib.admin.models import LogEntry
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
@@ -123,6 +124,11 @@ def tell_story(key: Any) -> list[tuple[str, str]]:
     return [("" if when is None else format_time(when), what) for when, what in _find_events(key)]
 
 
+def tell_decisions(ids: Iterable[UUID]) -> list[tuple[str, str]]:
+    """Return when who decided what about these records. Their history outlives a release and the retention."""
+    return [(format_time(when), what) for when, what in _find_decisions(ids)]
+
+
 def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
     yield key.claimed_at, pgettext("idempotency", "Received")
     if key.attempts > 1:
@@ -135,11 +141,15 @@ def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
 def _find_later_events(key: Any) -> Iterator[tuple[datetime, str]]:
     if key.held_at is not None:
         yield key.held_at, f"{str(ON_SCREEN['held']).capitalize()}: {key.held_reason}"
-    decided = LogEntry.objects.filter(content_type__app_label="django_idempotency", object_id=str(key.pk))
-    for entry in decided.select_related("user"):
-        yield entry.action_time, f"{entry.user}: {entry.get_change_message()}"
+    yield from _find_decisions([key.pk])
     if key.sealed_at is not None:
         yield key.sealed_at, _("Answered with %s") % describe_status(key.response_status)
+
+
+def _find_decisions(ids: Iterable[UUID]) -> Iterator[tuple[datetime, str]]:
+    decided = LogEntry.objects.filter(content_type__app_label="django_idempotency", object_id__in=map(str, ids))
+    for entry in decided.select_related("user").order_by("action_time"):
+        yield entry.action_time, f"{entry.user}: {entry.get_change_message()}"
 
 
 def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:

@@ -42,10 +42,13 @@ def find_at_once(alias: str, key: str, *, scope: str | None = None) -> list[Any]
     return list(by_id) or list(keys.filter(state=State.IN_FLIGHT.value, key=key).order_by("claimed_at", "pk"))
 
 
-def find_of_caller(alias: str, principals: Iterable[str], endpoints: Iterable[str], key: str) -> list[Any]:
-    """Return the records of a key that belong to one of these callers, whatever their state."""
+def possible_ids(principals: Iterable[str], endpoints: Iterable[str], key: str) -> list[UUID]:
+    """Return the ids that a key has if one of these callers has sent it to one of these endpoints."""
     scopes = product(map(escape_principal, principals), endpoints)
-    ids = [record_id(f"{caller} {endpoint}", key) for caller, endpoint in scopes]
+    return [record_id(f"{caller} {endpoint}", key) for caller, endpoint in scopes]
+
+
+def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[Any]:
     return list(_with_details(IdempotencyKey.objects.using(alias).filter(pk__in=ids)))
 
 

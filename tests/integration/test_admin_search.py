@@ -124,6 +124,19 @@ class TestSearch:
         for typed in ("\0", "%", "'", "9" * 50, "x" * 5000, "a b", "ä"):
             assert find(support, KEY, typed).status_code == find(support, typed, "alice").status_code == 200, typed
 
+    def test_a_released_key_shows_who_released_it(self, support, alice, admin_user):
+        scope = f"auth.user:{alice.pk} {VIEW}"
+        key = stale(id=record_id(scope, KEY), scope=scope, key=KEY)
+        on_call = Client()
+        on_call.force_login(admin_user)
+        seen = {"owner_token": key.owner_token, "lease_expires_at": str(key.lease_expires_at)}
+        on_call.post(f"{LIST}{key.pk}/release/", seen | {"reason": "The bank has no charge."})
+        by_old_link = support.get(page_of(key), follow=True)
+        for page in map(text, (find(support, KEY, "alice"), find(support, str(key.pk)), by_old_link)):
+            assert "The record of this request is gone." in page
+            assert "admin: Let a retry run it again. The bank has no charge." in page
+        assert "The bank" not in text(find(support, KEY, "support")), "another customer's key"
+
     def test_a_key_of_several_customers_is_asked_about(self, support, alice):
         keys = [claim(key="order-7", scope=f"auth.user:{pk} a.view:POST") for pk in (alice.pk, alice.pk + 1)]
         page = find(support, "order-7")
