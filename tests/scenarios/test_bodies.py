@@ -240,6 +240,11 @@ class TestWhatCounts:
                 id="what somebody has entered",
             ),
             pytest.param(
+                _json(b"n=1", FORM, **{"HX-Source": "button#approve"}),
+                _json(b"n=1", FORM, **{"HX-Source": "button#reject"}),
+                id="what somebody has clicked",
+            ),
+            pytest.param(
                 _json(b"n=1", FORM, **{"X-Up-Validate": "n"}), _json(b"n=1", FORM), id="a form that is only validated"
             ),
             pytest.param(_file("text/plain"), _file("text/plain; charset=utf-7"), id="charset of a file"),
