@@ -159,11 +159,14 @@ class OutcomeUnknown(_Retryable):
 
 
 class ResponseNotStored(IdempotencyError):
-    """The request took effect, and its response was too large or too secret to record."""
+    """The request was executed, and its response was too large or too secret to record."""
 
     slug = "response-not-stored"
     title = "This request was executed; its response was not kept"
-    detail = "The first request with this key took effect and is not executed again. Read its result by other means."
+    detail = (
+        "The first request with this key was executed, and is not executed again. Its status is in original_status. "
+        "Read the rest of its result by other means."
+    )
 
     def __init__(self, original_status: int, headers: Sequence[tuple[str, str]] = ()) -> None:
         super().__init__(original_status, headers)
