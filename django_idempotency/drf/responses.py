@@ -25,7 +25,7 @@ DENIALS = (PermissionDenied, exceptions.PermissionDenied)
 
 
 def make_placeholder(replacement: HttpResponse) -> Response:
-    """Return a response for ``finalize_response``, with the data of the one that will be sent.
+    """Return a response for ``finalize_response``, with the data and the headers of the one that will be sent.
 
     Overrides of ``finalize_response`` may not expect a plain ``HttpResponse``.
     """
@@ -35,7 +35,8 @@ def make_placeholder(replacement: HttpResponse) -> Response:
         data = {}
     # With its own Content-Type, which it would lose if a middleware rendered it again.
     status, content_type = replacement.status_code, replacement.get("Content-Type")
-    return Response(data, status=status, exception=status >= 400, content_type=content_type)
+    headers = dict(replacement.items())
+    return Response(data, status=status, headers=headers, exception=status >= 400, content_type=content_type)
 
 
 def fill_placeholder(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:

@@ -261,6 +261,18 @@ class TestEnvelopes:
         retry = site.send()
         assert (retry.status_code, retry.get("Access-Control-Allow-Origin")) == sent
 
+    @pytest.mark.wide
+    def test_finalize_response_can_tell_a_replay_by_its_header(self, site):
+        def finalize_response(view, request, response):
+            if "Idempotent-Replayed" not in response:
+                effect()  # such as a fee for each call
+            return APIView.finalize_response(view, request, response)
+
+        site.add(viewset(Handling(answers()), {}, finalize_response=finalize_response))
+        first, retry = site.send(), site.send()
+        assert_replays(retry, first)
+        assert rows() == 2  # the effect of the handler, and one fee
+
 
 class TextRenderer(BaseRenderer):
     media_type = "text/csv"
