@@ -21,7 +21,7 @@ from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
 from .ids import found
 from .settings import listed
-from .terms import alias_of, drf_inspection, protections_of, resolved
+from .terms import alias_of, drf_inspection, ninja_inspection, protections_of, resolved
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 
@@ -44,17 +44,18 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
 
 
 def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
-    drf = drf_inspection()
+    drf, ninja = drf_inspection(), ninja_inspection()
     protected = [view for view in views if protections_of([view]) or (drf and drf.has_policy_hook(view))]
     for view in protected:
-        if view.is_in_atomic:
+        operations = ninja.find_in_atomic(view) if ninja else []
+        for name in [view.name] if view.is_in_atomic else operations:
             yield found(
                 "E022",
                 "atomic() is around a view that has to open its own transaction, so each request with a key fails.",
-                "Move atomic() onto the handlers, or below idempotent_view. Do not just remove it: requests without a "
-                "key still need it. With django-reversion, replace RevisionMixin by reversion.create_revision() in the "
-                "handlers.",
-                view.name,
+                "Move atomic() onto the handlers, or directly above the function. Do not just remove it: requests "
+                "without a key still need it. With django-reversion, replace RevisionMixin by "
+                "reversion.create_revision() in the handlers.",
+                name,
             )
     for middleware in _middleware() if protected else ():
         if getattr(middleware, "atomic", True) and any(map(_OPENS_TRANSACTION.search, _sources(middleware))):
@@ -81,6 +82,14 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
     if alias := alias_of(policy):
         yield from listed(alias, "Its keys", protection.view)
         yield from _together(protection, alias)
+    if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
+        methods = sorted(protection.meant_for)
+        yield found(
+            "W055",
+            f"It takes {' and '.join(methods)}, and its policy protects only other methods, so each retry runs again.",
+            f"Set methods={methods} in its policy.",
+            protection.view,
+        )
     if policy.scope in GENERIC and not protection.own_scope:
         yield from _anonymous(protection)
     elif protection.skips_decorator:

@@ -97,6 +97,9 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
     called = [each for _, name in handlers for each in find_called(cls, name)]
+    # Other URLs of a viewset, or other handlers, may be what the mixin is for.
+    is_whole_view = not actions and len(handlers) == len([*find_handlers(view)])
+    is_own = is_whole_view and IdempotencyMixin in cls.__bases__ and not has_policy_hook(view)
     return Protection(
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers}))})",
         policy=policy,
@@ -107,6 +110,7 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
         models=_find_models(view),
+        meant_for=frozenset(method for method, _ in handlers if is_own),
     )
 
 

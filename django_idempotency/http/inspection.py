@@ -61,7 +61,7 @@ class ViewInUse:
         inside = {id(layer) for origin in origins for layer in layers_of(origin)}
         outside = [layer for layer in (*layers_of(self.callback), *of_dispatch) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self.cls) for layer in layers_of(dispatch)]
-        return any(layer is transaction.atomic or isinstance(layer, transaction.Atomic) for layer in outside)
+        return any(map(is_atomic, outside))
 
 
 @dataclass(frozen=True)
@@ -76,6 +76,7 @@ class Protection:
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param skipped_guard: the module of a decorator of its handler that is known to check access.
     :param models: the models that the view names.
+    :param meant_for: the methods of the handlers that it was declared for. Empty if other views may inherit it too.
     """
 
     view: str
@@ -88,6 +89,7 @@ class Protection:
     skips_decorator: bool = False
     skipped_guard: str | None = None
     models: frozenset[Any] = frozenset()
+    meant_for: frozenset[str] = frozenset()
 
 
 def views_in_use(urlconf: Any = None) -> list[ViewInUse]:
@@ -105,9 +107,12 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     policy = own_attribute(view.view, "idempotency_policy") or own_attribute(dispatch, "idempotency_policy")
     origin = view.cls or own_attribute(view.view, "idempotency_origin")
     name = dotted_path(origin)
-    found = [(name, policy, UNSAFE_METHODS)]
+    is_inherited = dispatch is not None and dispatch is not own_attribute(view.cls, "dispatch")
+    found = [(name, policy, UNSAFE_METHODS, set() if is_inherited else find_unsafe_methods(view))]
     for method, handler, function in find_handlers(view) if hasattr(view.cls, "http_method_names") else ():
-        found.append((f"{name}.{handler}", own_attribute(function, "idempotency_policy"), frozenset({method})))
+        found.append(
+            (f"{name}.{handler}", own_attribute(function, "idempotency_policy"), frozenset({method}), {method})
+        )
     return [
         Protection(
             view=each,
@@ -118,8 +123,9 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             identity=id(origin),
             asks_middleware=True,
             models=only_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
+            meant_for=frozenset(meant_for),
         )
-        for each, policy, methods in found
+        for each, policy, methods, meant_for in found
         if isinstance(policy, IdempotencyPolicy)
     ]
 
@@ -150,6 +156,11 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
         if isinstance(layer, FunctionType) and "request_method_list" in layer.__code__.co_freevars:
             methods &= set(getclosurevars(layer).nonlocals["request_method_list"])
     return methods
+
+
+def is_atomic(layer: Any) -> bool:
+    """Return ``True`` if a layer of a view opens a transaction, ``False`` otherwise."""
+    return layer is transaction.atomic or isinstance(layer, transaction.Atomic)
 
 
 def has_unknown_decorator(handler: Any) -> bool:

@@ -11,7 +11,7 @@ from ninja.openapi import views as openapi
 from ninja.operation import Operation, PathView
 
 from ..core.policy import IdempotencyPolicy
-from ..http.inspection import Protection, ViewInUse, has_unknown_decorator
+from ..http.inspection import Protection, ViewInUse, has_unknown_decorator, is_atomic
 from ..http.layers import dotted_path, layers_of, own_attribute
 
 
@@ -30,6 +30,12 @@ def find_protections(view: ViewInUse) -> list[Protection]:
         for operation in find_operations(view.callback)
         if (policy := _find_policy(operation)) is not None
     ]
+
+
+def find_in_atomic(view: ViewInUse) -> list[str]:
+    """Return the names of the protected operations that have ``atomic()`` around them, as by ``decorate_view``."""
+    protected = filter(_find_policy, find_operations(view.callback))
+    return [dotted_path(each.view_func) for each in protected if any(map(is_atomic, layers_of(each.run)))]
 
 
 def find_handlers(view: ViewInUse) -> dict[str, str]:

@@ -411,6 +411,16 @@ def test_checks_judge_the_policy(site):
     assert (found.id, found.obj) == ("django_idempotency.E021", "tests.extras.test_ninja.acts")
 
 
+def test_a_check_finds_atomic_around_an_operation(site):
+    api, publish = add_api(site)
+    api.post("/around")(decorate_view(transaction.atomic)(idempotent(endpoint="around")(new())))
+    api.post("/inside")(idempotent(endpoint="inside")(transaction.atomic(lambda request: 1)))
+    api.post("/unprotected")(decorate_view(transaction.atomic)(lambda request: 1))
+    publish()
+    (found,) = check_views()
+    assert (found.id, found.obj) == ("django_idempotency.E022", "tests.extras.test_ninja.acts")
+
+
 @postgres_only
 def test_the_database_is_down_while_ninja_asks_who_calls(site, caplog):
     api, publish = add_api(site, auth=django_auth)

@@ -32,6 +32,7 @@ from django.utils.decorators import method_decorator
 from django.utils.functional import SimpleLazyObject
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
+from django.views.decorators.http import require_http_methods
 from django.views.generic import CreateView
 from rest_framework.decorators import action, api_view, authentication_classes, permission_classes
 from rest_framework.generics import CreateAPIView, GenericAPIView
@@ -695,6 +696,35 @@ def test_a_view_that_protects_nothing_has_no_faults(of_views):
 
     predicts = idempotent_view(scope=by_header, endpoint="predict")(type("Predict", (View,), {"model": {}}))
     assert of_views(ReadOnly.as_view(), predicts.as_view()) == []
+
+
+class TestMethods:
+    """By default, a policy protects neither PUT nor DELETE."""
+
+    def cancelling(self, *bases, decorate=lambda handler: handler):
+        return type("Cancel", bases, {"__module__": __name__, "delete": decorate(lambda self, request: Response())})
+
+    def test_a_protection_that_covers_no_method_of_its_view(self, of_views):
+        protect = idempotent_view(scope=by_header, endpoint="cancel")
+        for view in (
+            require_http_methods(["DELETE"])(protect(_plain)),
+            protect(self.cancelling(View)).as_view(),
+            self.cancelling(View, decorate=method_decorator(protect)).as_view(),
+            self.cancelling(IdempotencyMixin, APIView).as_view(),
+        ):
+            (message,) = of_views(view)
+            assert (ids([message]), message.hint) == ({"W055"}, "Set methods=['DELETE'] in its policy.")
+
+    def test_one_that_names_the_method_or_serves_other_handlers_too(self, of_views):
+        base = idempotent_view(scope=by_header)(type("Base", (View,), {"__module__": __name__}))
+        for view in (
+            idempotent_view(scope=by_header, methods=["DELETE"])(self.cancelling(View)).as_view(),
+            self.cancelling(base).as_view(),
+            self.cancelling(type("Base", (IdempotencyMixin, APIView), {})).as_view(),
+            self.cancelling(IdempotencyMixin, marked((APIView,))).as_view(),
+            self.cancelling(IdempotencyMixin, GenericViewSet).as_view({"delete": "delete"}),
+        ):
+            assert of_views(view) == []
 
 
 def test_access_control_that_a_package_adds_to_a_handler_later(of_views):
