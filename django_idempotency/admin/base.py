@@ -78,6 +78,10 @@ def databases_of(request: Any) -> tuple[str, ...]:
     return tuple(request.idempotency_databases)
 
 
+def sees_all_databases(request: HttpRequest) -> bool:
+    return set(databases_of(request)) == set(current().DATABASES)
+
+
 def require_checked(request: Any, alias: str) -> str:
     """Return one of ``databases_of``. If it did not answer there, raise that error: it may be another tenant's."""
     if error := request.idempotency_databases[alias]:

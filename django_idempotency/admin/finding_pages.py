@@ -99,7 +99,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
         return _Result(_("Several customers use this key. Whose is it?"), found)
     if unread:
         return _Result(_("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread))
-    if decisions := tell_decisions(_possible_ids(key, callers)):
+    if decisions := tell_decisions(request, _possible_ids(key, callers)):
         gone = _(
             "The record of this request is gone. Read its history, and look at the payments before they pay again."
         )

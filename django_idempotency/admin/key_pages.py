@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 from typing import Any
+from uuid import UUID
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
@@ -16,7 +17,7 @@ from ..core.headers import is_header_name
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
-from ..recovery.finding import as_id
+from ..recovery.finding import as_id, find_by_ids
 from .base import database_of
 from .decision_pages import DecisionPages
 from .references import find_references
@@ -37,7 +38,7 @@ class SingleKeyPages(DecisionPages):
     ) -> HttpResponse:
         key = self.get_object(request, unquote(object_id))
         may_view = self.has_view_permission(request, key)
-        if key is None and may_view and (pk := as_id(object_id)) and tell_decisions([pk]):
+        if key is None and may_view and (pk := as_id(object_id)) and _has_only_history(request, pk):
             # "Recent actions" links here, also if the key was released, or is in another database.
             return HttpResponseRedirect(self.address(database_of(request), "find", key=str(pk)))
         context = self._describe(request, key) if key is not None and may_view else {}
@@ -107,6 +108,11 @@ class SingleKeyPages(DecisionPages):
 
 _SOURCES = {"steps_so_far": "steps", "header_names": "response_headers"}
 _OF_A_CLAIM = frozenset({"lease_now", "next_sweep", "sweeps"})
+
+
+def _has_only_history(request: HttpRequest, pk: UUID) -> bool:
+    # A subclass may hide a record that is there. The search would lead back to its page.
+    return bool(tell_decisions(request, [pk])) and not find_by_ids(database_of(request), [pk])
 
 
 def _is_postponed(key: Any) -> bool:

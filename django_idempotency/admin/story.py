@@ -10,11 +10,13 @@ from typing import Any
 from uuid import UUID
 
 from django.contrib.admin.models import LogEntry
+from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
 from ..core.headers import RAISED
 from ..core.progress import StepKind
 from ..recovery.display import ON_SCREEN, find_state, format_time
+from .base import sees_all_databases
 
 
 @dataclass(frozen=True)
@@ -124,8 +126,10 @@ def tell_story(key: Any) -> list[tuple[str, str]]:
     return [("" if when is None else format_time(when), what) for when, what in _find_events(key)]
 
 
-def tell_decisions(ids: Iterable[UUID]) -> list[tuple[str, str]]:
+def tell_decisions(request: HttpRequest, ids: Iterable[UUID]) -> list[tuple[str, str]]:
     """Return when who decided what about these records. Their history outlives a release and the retention."""
+    if not sees_all_databases(request):
+        return []  # The history does not say in which database a record was, so it may be another tenant's.
     return [(format_time(when), what) for when, what in _find_decisions(ids)]
 
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 from unittest.mock import Mock
 
 import pytest
+from django.contrib.admin.models import CHANGE, LogEntry
 from django.contrib.auth.models import User
+from django.contrib.contenttypes.models import ContentType
 from django.db import connections
 from django.test import override_settings
 
+from django_idempotency.admin import base
+from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from tests.support.laboratory import LaboratoryFile
 from tests.support.records import claim
 
@@ -115,3 +119,27 @@ def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superus
     with connections[theirs].schema_editor() as editor:
         editor.delete_model(User)
     made.close()
+
+
+def decided_about(key):
+    entry = {"content_type": ContentType.objects.get_for_model(key), "action_flag": CHANGE, "object_id": key.pk}
+    LogEntry.objects.create(user=User.objects.get(), change_message="The bank has no charge.", **entry)
+    return key
+
+
+def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sqlite_file, settings, monkeypatch):
+    made = LaboratoryFile(sqlite_file)
+    theirs = made.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs)}
+    key = decided_about(claim(using=theirs))
+    monkeypatch.setattr(base, "_has_other_users", lambda alias, user: alias == theirs)
+    pages = [superuser.get(page, follow=True) for page in (f"{LIST}find/?key={key.pk}", f"{LIST}{key.pk}/change/")]
+    key.delete()
+    made.close()
+    assert [(page.status_code, b"The bank" in page.content) for page in pages] == [(200, False)] * 2
+
+
+def test_a_key_that_a_subclass_hides_does_not_lead_in_a_circle(superuser, monkeypatch):
+    key = decided_about(claim())
+    monkeypatch.setattr(IdempotencyKeyAdmin, "get_queryset", lambda self, request: self.model.objects.none())
+    assert superuser.get(f"{LIST}{key.pk}/change/", follow=True).redirect_chain == [("/admin/", 302)]
