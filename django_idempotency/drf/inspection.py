@@ -53,8 +53,13 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
             if getattr(handler, "__module__", None) == "rest_framework.decorators":
                 hint = _ABOVE_API_VIEW
             yield Fault(f"{view.name}.{name}", "is marked by @idempotent", hint)
-    if not protected and isinstance(getattr(cls, "idempotency_policy", None), IdempotencyPolicy):
+    if not protected and _has_policy(cls):
         yield Fault(view.name, "has an idempotency_policy", _NEEDS_MIXIN.format(view=cls.__name__))
+
+
+def _has_policy(cls: Any) -> bool:
+    policy = getattr(cls, "idempotency_policy", None)
+    return isinstance(policy, IdempotencyPolicy) or hasattr(cls, "get_idempotency_policy")
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:
@@ -80,10 +85,10 @@ def _find_declared(view: ViewInUse) -> list[Protection]:
         if mark is None and base is None:
             continue
         policy = base if mark is None else mark.override(base if isinstance(base, IdempotencyPolicy) else None)
-        if method in (getattr(policy, "methods", None) or UNSAFE_METHODS):
-            # override() may return a new policy each time, so the handlers of a mark are grouped by the mark.
-            alike.setdefault(id(mark or base), (policy, []))[1].append((method, name))
-    return [_build_protection(view, policy, handlers) for policy, handlers in alike.values()]
+        # override() may return a new policy each time, so the handlers of a mark are grouped by the mark.
+        alike.setdefault(id(mark or base), (policy, []))[1].append((method, name))
+    protections = (_build_protection(view, policy, handlers) for policy, handlers in alike.values())
+    return [each for each in protections if each.endpoints or each.meant_for]
 
 
 def has_policy_hook(view: ViewInUse) -> bool:
@@ -92,16 +97,14 @@ def has_policy_hook(view: ViewInUse) -> bool:
     return _is_api_view(cls) and issubclass(cls, IdempotencyMixin) and overrides(cls, "get_idempotency_policy")
 
 
-def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, str]]) -> Protection:
-    cls = view.cls
+def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:
+    cls, methods = view.cls, getattr(policy, "methods", None) or UNSAFE_METHODS
+    handlers = [(method, name) for method, name in declared if method in methods]
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
     called = [each for _, name in handlers for each in find_called(cls, name)]
-    # Other URLs of a viewset, or other handlers, may be what the mixin is for.
-    is_whole_view = not actions and len(handlers) == len([*find_handlers(view)])
-    is_own = is_whole_view and IdempotencyMixin in cls.__bases__ and not has_policy_hook(view)
     return Protection(
-        view=f"{view.name} ({', '.join(sorted({name for _, name in handlers}))})",
+        view=f"{view.name} ({', '.join(sorted({name for _, name in handlers or declared}))})",
         policy=policy,
         endpoints=frozenset((f"{endpoint}:{name}" if actions else endpoint, method) for method, name in handlers),
         identity=id(cls),
@@ -110,8 +113,18 @@ def _build_protection(view: ViewInUse, policy: Any, handlers: list[tuple[str, st
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
         models=_find_models(view),
-        meant_for=frozenset(method for method, _ in handlers if is_own),
+        meant_for=frozenset(method for method, _ in declared) if _is_meant_for(view, declared) else frozenset(),
     )
+
+
+def _is_meant_for(view: ViewInUse, handlers: list[tuple[str, str]]) -> bool:
+    """Return ``True`` if no other handler or URL can be what the policy of these handlers is for."""
+    cls = view.cls
+    if any(mark_of(vars(cls).get(name)) for _, name in handlers):
+        return True
+    is_of_url = "idempotency_policy" in (own_attribute(view.view, "initkwargs") or {})
+    is_of_class = own_attribute(view.view, "actions") is None and IdempotencyMixin in cls.__bases__
+    return (is_of_url or is_of_class) and len(handlers) == len([*find_handlers(view)]) and not has_policy_hook(view)
 
 
 def _is_marked(handler: Any) -> bool:

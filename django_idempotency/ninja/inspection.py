@@ -10,7 +10,7 @@ from typing import Any
 from ninja.openapi import views as openapi
 from ninja.operation import Operation, PathView
 
-from ..core.policy import IdempotencyPolicy
+from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http.inspection import Protection, ViewInUse, has_unknown_decorator, is_atomic
 from ..http.layers import dotted_path, layers_of, own_attribute
 
@@ -26,6 +26,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             ),
             identity=id(policy),
             skips_decorator=not operation.auth_callbacks and has_unknown_decorator(operation.view_func),
+            meant_for=UNSAFE_METHODS.intersection(operation.methods),
         )
         for operation in find_operations(view.callback)
         if (policy := _find_policy(operation)) is not None

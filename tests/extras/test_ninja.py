@@ -411,6 +411,14 @@ def test_checks_judge_the_policy(site):
     assert (found.id, found.obj) == ("django_idempotency.E021", "tests.extras.test_ninja.acts")
 
 
+def test_a_check_finds_a_policy_for_other_methods(site):
+    api, publish = add_api(site)
+    api.put("/pay")(idempotent(methods=["POST"])(new()))
+    publish()
+    (found,) = check_views()
+    assert (found.id, found.hint) == ("django_idempotency.W055", "Set methods=['PUT'] in its policy.")
+
+
 def test_a_check_finds_atomic_around_an_operation(site):
     api, publish = add_api(site)
     api.post("/around")(decorate_view(transaction.atomic)(idempotent(endpoint="around")(new())))

@@ -698,6 +698,12 @@ def test_a_view_that_protects_nothing_has_no_faults(of_views):
     assert of_views(ReadOnly.as_view(), predicts.as_view()) == []
 
 
+def test_a_hook_for_the_policy_needs_the_mixin(of_views):
+    (message,) = of_views(type("Pay", (APIView,), {"get_idempotency_policy": lambda self: None}).as_view())
+    assert ids([message]) == {"E020"}
+    assert message.hint.startswith("Let Pay inherit IdempotencyMixin")
+
+
 class TestMethods:
     """By default, a policy protects neither PUT nor DELETE."""
 
@@ -711,6 +717,11 @@ class TestMethods:
             protect(self.cancelling(View)).as_view(),
             self.cancelling(View, decorate=method_decorator(protect)).as_view(),
             self.cancelling(IdempotencyMixin, APIView).as_view(),
+            self.cancelling(IdempotencyMixin, APIView, decorate=idempotent(methods=["POST"])).as_view(),
+            idempotent(methods=["POST"])(api_view(["DELETE"])(_plain)),
+            self.cancelling(IdempotencyMixin, GenericViewSet).as_view(
+                {"delete": "delete"}, idempotency_policy=IdempotencyPolicy()
+            ),
         ):
             (message,) = of_views(view)
             assert (ids([message]), message.hint) == ({"W055"}, "Set methods=['DELETE'] in its policy.")
