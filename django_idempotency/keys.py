@@ -42,6 +42,8 @@ class KeyFinder:
 
 def from_header(name: str) -> KeyFinder:
     """Find the key in this header, such as ``X-GitHub-Delivery``."""
+    if name.upper().startswith("HTTP_"):
+        raise ValueError(f"from_header: write {name!r} as clients send it, not as request.META has it.")
     meta_name = name_in_meta(name)
 
     def find(request: Any) -> str | None:

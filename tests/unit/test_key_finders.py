@@ -26,6 +26,8 @@ def test_another_header():
     request = post({}, headers={"X-GitHub-Delivery": "72d3162e", "Idempotency-Key": "ignored"})
     assert read_key(request, from_header("X-GitHub-Delivery")) == "72d3162e"
     assert read_key(request, from_header("X-Other")) is None
+    with pytest.raises(ValueError, match="as clients send it"):
+        from_header("HTTP_X_GITHUB_DELIVERY")
 
 
 @each(
