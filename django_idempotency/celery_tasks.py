@@ -66,11 +66,6 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
-        if "run" in vars(cls) and not hasattr(cls.run, "takes_effect_once"):
-            raise TypeError(
-                f"The function of the task {cls.name} has no key. Put @once(key=...) from django_idempotency.functions "
-                "below the decorator of the task."
-            )
         if isinstance(cls.give_up_after, int | float):
             raise TypeError(f"give_up_after of the task {cls.name} must be a timedelta, not {cls.give_up_after!r}.")
         # The default above replaces that of Celery, but not that of a base class of the project.
@@ -87,6 +82,12 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         super().add_around(attr, around)
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
+        # Not when the class is defined: a base class of tasks may have a run() that they replace.
+        if cls.run is not Task.run and not hasattr(cls.run, "takes_effect_once"):
+            raise TypeError(
+                f"The function of the task {cls.name or cls.__qualname__} has no key. Put @once(key=...) from "
+                "django_idempotency.functions below the decorator of the task."
+            )
         task = object.__new__(cls)
         run = task.run
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.

@@ -19,7 +19,7 @@ from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .claims.transactions import RequestTransactions
 from .conf import current
-from .core.arguments import build_reader, by_name, task_of
+from .core.arguments import build_reader, by_name, require_parameter, task_of
 from .core.documents import as_document
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
@@ -71,9 +71,12 @@ def once(
         name_in_records = work.name if name is None else name
         read_key = build_reader("key", key, work.signature)
         read_tenant = _build_tenant_reader(tenant, key, work.signature)
-        _register(name_in_records, function)
         # The setting FINGERPRINT names fields of requests, and an argument may have the same name.
-        policy = replace(work.policy, fingerprint=work.policy.fingerprint or FingerprintRules())
+        rules = work.policy.fingerprint or FingerprintRules()
+        for path in rules.include:
+            require_parameter(path.split(".")[0], work.signature, f"include has {path!r}", "Name one of these")
+        _register(name_in_records, function)
+        policy = replace(work.policy, fingerprint=rules)
 
         @wraps(function)
         def protected(*args: Any, **kwargs: Any) -> Any:

@@ -78,7 +78,7 @@ def _read_default(parameter: Parameter) -> Any:
 
 
 def _validate_template(option: str, template: str, signature: Signature) -> None:
-    names = [name for name in signature.parameters if name not in _IMPLICIT]
+    names = _names_of(signature)
     try:
         fields = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
     except ValueError as error:
@@ -86,14 +86,20 @@ def _validate_template(option: str, template: str, signature: Signature) -> None
     if not fields:
         instead = f"{option}='{template}-{{{names[0]}}}'" if names else f"a callable as {option}"
         raise PolicyError(f"{option}={template!r} names no parameter, so all calls would share it. Write {instead}.")
-    if any(each.kind is Parameter.VAR_KEYWORD for each in signature.parameters.values()):
-        return
     for field in fields:
-        if (name := re.split(r"[.\[]", field)[0]) not in names:
-            raise PolicyError(
-                f"{option}={template!r}: {name!r} is not an argument that says what to do. Write one of these in "
-                f"braces: {', '.join(names)}."
-            )
+        name = re.split(r"[.\[]", field)[0]
+        require_parameter(name, signature, f"{option}={template!r}", "Write one of these in braces")
+
+
+def require_parameter(name: str, signature: Signature, where: str, advice: str) -> None:
+    """:raises PolicyError: no call of the function can have an argument of this name."""
+    names = _names_of(signature)
+    if name not in names and all(each.kind is not Parameter.VAR_KEYWORD for each in signature.parameters.values()):
+        raise PolicyError(f"{where}: {name!r} is not an argument that says what to do. {advice}: {', '.join(names)}.")
+
+
+def _names_of(signature: Signature) -> list[str]:
+    return [name for name in signature.parameters if name not in _IMPLICIT]
 
 
 class _Template(Formatter):
@@ -101,4 +107,9 @@ class _Template(Formatter):
         found = super().get_field(field_name, args, kwargs)
         if found[0] is None or found[0] == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
+        if callable(found[0]) or type(found[0]) is object:  # Its text is its address in memory.
+            raise ValueError(
+                f"{{{field_name}}} is a method or a marker, so each retry would have another key. Pass a value, and "
+                "write an item of a dictionary as {order[id]}."
+            )
         return found

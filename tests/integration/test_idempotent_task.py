@@ -629,6 +629,9 @@ def test_a_task_without_a_key_is_refused(worker):
 
     with pytest.raises(TypeError, match=r"The function of the task tests.plain has no key. Put @once\(key="):
         worker.app.task(base=IdempotentTask, name="tests.plain", shared=False, lazy=False)(plain)
+    inherits = type("Inherits", (type("Plain", (), {"run": plain}), IdempotentTask), {})
+    with pytest.raises(TypeError, match="The function of the task Inherits has no key"):
+        worker.app.register_task(inherits)
 
 
 def test_a_message_with_wrong_arguments_is_refused_where_it_is_sent(worker):

@@ -10,7 +10,7 @@ from runpy import run_path
 import pytest
 from celery import shared_task
 
-from django_idempotency import IdempotencyMode
+from django_idempotency import FingerprintRules, IdempotencyMode
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
@@ -46,6 +46,7 @@ def whatever(**arguments):
         ({"key": 5}, r"must be a template such as 'invoice-\{order\}', or a callable"),
         ({"key": "{order}", "tenant": "acme"}, r"Write tenant='acme-\{order\}'"),
         ({"key": "{order}", "name": ""}, "name must be a non-empty"),
+        ({"key": "{order}", "fingerprint": FingerprintRules(["amout"])}, "'amout' is not .* these: order, amount"),
         ({"key": "{order}", "laese": 5}, "Did you mean 'lease'"),
         ({"key": "{order}", "required": True}, "required is for the policy of a view"),
         ({"key": "{order}", "mode": IdempotencyMode.PHASED}, "Put @once directly above @operation"),
@@ -149,3 +150,11 @@ def test_the_terms_of_an_operation_are_its_own():
 
 def test_what_takes_anything_can_have_any_key():
     once(key="{order}")(whatever)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("key", ["{order.items}", "{amount}"])
+def test_an_address_in_memory_is_no_key(key):
+    not_given = object()
+    with pytest.raises(ValueError, match="each retry would have another key"):
+        once(key=key, name=f"unit.address.{key}")(lambda order, amount=not_given: order)({"items": 7})
