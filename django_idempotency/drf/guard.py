@@ -127,13 +127,13 @@ class Guard:
             initial(request, *args, **kwargs)
             self._replace_handlers()
 
-        def note_and_handle(exc: Exception) -> Any:
+        def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
             if is_out_of_reach(exc) and self._find_unclaimed():
                 raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
             if isinstance(exc, UnreadablePostError) and not self._was_reached:
                 exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
-            return handle_exception(exc)
+            return handle_exception(exc, *args, **kwargs)
 
         self._replace_handlers()
         self._view.initial = initial_and_guard  # type: ignore[method-assign]
@@ -141,7 +141,8 @@ class Guard:
 
     def _replace_handlers(self) -> None:
         view = self._view
-        for method in self._methods.intersection(view.http_method_names):
+        # By "in", as the REST framework asks. That also serves ("post"), which is a string.
+        for method in (each for each in self._methods if each in view.http_method_names):
             # The view of a blog may keep a row in self.post, or look one up there when it knows its caller.
             is_look_up = isinstance(getattr(type(view), method, None), _PROPERTIES)
             handler = None if is_look_up and method != self._method else getattr(view, method, None)

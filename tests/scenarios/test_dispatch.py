@@ -77,6 +77,31 @@ def test_a_view_that_is_tried_again_after_a_refusal_commits(site, mode):
     assert rows() == 1
 
 
+def test_a_view_whose_methods_lack_the_comma_of_a_tuple_is_protected(site):
+    class Charge(IdempotencyMixin, APIView):
+        http_method_names = "post"
+
+        def post(self, request):
+            return Response({"id": effect().pk}, status=201)
+
+    site.add(Charge.as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, rows()) == (201, 1)
+
+
+def test_a_view_may_pass_more_to_its_own_handle_exception(site):
+    class Charge(IdempotencyMixin, APIView):
+        def handle_exception(self, exc, message=None):
+            return Response({"message": message}, status=400)
+
+        def post(self, request):
+            return self.handle_exception(ValueError(), "No such card.")
+
+    site.add(Charge.as_view())
+    assert site.send().json() == {"message": "No such card."}
+
+
 def test_a_dispatch_that_calls_no_handler_of_the_method_is_an_error(site, in_atomic_requests):
     """Nothing would protect what it does. Without a key, it works as before."""
 
