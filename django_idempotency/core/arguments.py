@@ -107,7 +107,7 @@ class _Template(Formatter):
         found = super().get_field(field_name, args, kwargs)
         if found[0] is None or found[0] == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
-        if callable(found[0]) or type(found[0]) is object:  # Its text is its address in memory.
+        if not isinstance(found[0], str | list | dict) and " at 0x" in str(found[0]):  # an address in memory
             raise ValueError(
                 f"{{{field_name}}} is a method or a marker, so each retry would have another key. Pass a value, and "
                 "write an item of a dictionary as {order[id]}."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import MISSING
 from functools import wraps
 from importlib import import_module, reload
 from runpy import run_path
@@ -155,6 +156,5 @@ def test_what_takes_anything_can_have_any_key():
 @pytest.mark.wide
 @pytest.mark.parametrize("key", ["{order.items}", "{amount}"])
 def test_an_address_in_memory_is_no_key(key):
-    not_given = object()
     with pytest.raises(ValueError, match="each retry would have another key"):
-        once(key=key, name=f"unit.address.{key}")(lambda order, amount=not_given: order)({"items": 7})
+        once(key=key, name=f"unit.address.{key}")(lambda order, amount=MISSING: order)({"items": 7})
