@@ -58,6 +58,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
         *(fault for alias in current().DATABASES for fault in settings.isolation_level(alias, terms)),
         *settings.late_requests(terms),
         *views.tenants(protections),
+        *views.derived_keys(protections),
         *views.shared_names(protections),
         *views.template_response_middleware(protections),
         *unprotected_endpoints(),

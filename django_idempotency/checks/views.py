@@ -12,10 +12,12 @@ from typing import Any
 from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
+from django.db import router
 from django.utils.module_loading import import_string
 
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from ..core.states import IdempotencyMode
 from ..http.inspection import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
@@ -70,7 +72,14 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             )
 
 
-_OPENS_TRANSACTION = re.compile(r"\batomic(=self\.atomic|\([^)]*\):\s+.*get_response\()")
+_OPENS_TRANSACTION = re.compile(
+    r"""
+    \batomic=self\.atomic  # django-reversion
+    | @(\w+\.)*atomic\b .*\n \s*def\ __call__
+    | \batomic\([^)]*\): .*\n (?P<indent>[ \t]+)(?=\S) (.*\n+(?P=indent))* .*get_response\(  # within the block
+    """,
+    re.VERBOSE,
+)
 
 
 def terms(protection: Protection) -> Iterator[CheckMessage]:
@@ -165,10 +174,7 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     schemas = have_tenants_schemas()
     if not (schemas or _distinguishes_hosts()):
         return
-    for protection in protections:
-        policy = resolved(protection)
-        if not isinstance(policy, ResolvedPolicy) or protection.own_scope or policy.scope not in GENERIC:
-            continue
+    for protection, policy in _with_generic_scope(protections):
         if schemas:
             yield found(
                 "E024",
@@ -182,6 +188,29 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     # More protected views may be in the URLconfs of the hosts, where no check looks.
     if not schemas and _has_other_urlconfs() and defaults.scope in GENERIC and not _compares_host(defaults):
         yield _warn_of_hosts("IDEMPOTENCY")
+
+
+def derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
+    """Check that operations in two databases send other keys. Their records do not meet, so nothing is compared."""
+    if not router.routers or len(current().DATABASES) == 1:
+        return
+    for protection, policy in _with_generic_scope(protections):
+        if policy.mode is IdempotencyMode.PHASED and policy.using is None:
+            yield found(
+                "W056",
+                "A router chooses the database of its keys, and their scope does not say which. One key of a user in "
+                "two tenants derives the same key for another system, which then returns the first tenant's result.",
+                "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user. If its keys are "
+                "always in one database, set using in its policy.",
+                protection.view,
+            )
+
+
+def _with_generic_scope(protections: Sequence[Protection]) -> Iterator[tuple[Protection, ResolvedPolicy]]:
+    for protection in protections:
+        policy = resolved(protection)
+        if isinstance(policy, ResolvedPolicy) and not protection.own_scope and policy.scope in GENERIC:
+            yield protection, policy
 
 
 def _compares_host(policy: ResolvedPolicy) -> bool:

@@ -53,7 +53,7 @@ def find_faults(view: ViewInUse) -> Iterator[Fault]:
             if getattr(handler, "__module__", None) == "rest_framework.decorators":
                 hint = _ABOVE_API_VIEW
             yield Fault(f"{view.name}.{name}", "is marked by @idempotent", hint)
-    if not protected and _has_policy(cls):
+    if not protected and _has_policy(cls) and any(find_handlers(view)):
         yield Fault(view.name, "has an idempotency_policy", _NEEDS_MIXIN.format(view=cls.__name__))
 
 

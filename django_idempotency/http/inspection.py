@@ -8,13 +8,14 @@ from inspect import getclosurevars
 from types import FunctionType
 from typing import Any
 
-from django.db import transaction
+from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.decorators import method_decorator
 from django.views import View
 
+from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
 from .validation import mentions
@@ -51,16 +52,15 @@ class ViewInUse:
     @property
     def is_in_atomic(self) -> bool:
         """``True`` if ``atomic()`` is around the view outside its protection, ``False`` otherwise."""
-        is_around_class = own_attribute(own_attribute(self.callback, "idempotency_origin"), "view_class")
-        if getattr(self.cls, "revision_atomic", False) and not is_around_class:  # RevisionMixin of django-reversion
-            return True
+        origin = own_attribute(self.view, "idempotency_origin")
+        if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
+            return True  # RevisionMixin of django-reversion
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
         of_dispatch = [*layers_of(_find_protected_dispatch(reached_classes(self.cls)))]
         protected = [layer for layer in of_dispatch if own_attribute(layer, "idempotency_policy")][-1:]
-        origins = (own_attribute(self.callback, "idempotency_origin"), *protected)
-        inside = {id(layer) for origin in origins for layer in layers_of(origin)}
+        inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in (*layers_of(self.callback), *of_dispatch) if id(layer) not in inside]
-        outside += [layer for dispatch in _outer_dispatches(self.cls) for layer in layers_of(dispatch)]
+        outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
         return any(map(is_atomic, outside))
 
 
@@ -139,7 +139,7 @@ def only_models(*values: Any) -> frozenset[type[Model]]:
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
     """Yield the method, the name and the function of each handler of an unsafe method of a class-based view."""
     actions = own_attribute(view.view, "actions")
-    pairs = actions if isinstance(actions, dict) else {method: method for method in view.cls.http_method_names}
+    pairs = actions if isinstance(actions, dict) else {method: method for method in View.http_method_names}
     for method, name in pairs.items():
         handler = getattr(view.cls, name, None)
         if method.upper() in UNSAFE_METHODS and method in view.cls.http_method_names and handler is not None:
@@ -159,8 +159,9 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 
 def is_atomic(layer: Any) -> bool:
-    """Return ``True`` if a layer of a view opens a transaction, ``False`` otherwise."""
-    return layer is transaction.atomic or isinstance(layer, transaction.Atomic)
+    """Return ``True`` if a layer of a view opens a transaction on a database with keys, ``False`` otherwise."""
+    opens = layer is transaction.atomic or isinstance(layer, transaction.Atomic)
+    return opens and (own_attribute(layer, "using") or DEFAULT_DB_ALIAS) in current().DATABASES
 
 
 def has_unknown_decorator(handler: Any) -> bool:
@@ -208,15 +209,13 @@ def _find_view(callback: Any) -> Any:
     return callback
 
 
-def _outer_dispatches(cls: Any) -> list[Any]:
-    """Return each ``dispatch`` of a class that runs outside the protected one."""
-    found: list[Any] = []
-    for base in reached_classes(cls):
-        dispatch = vars(base).get("dispatch")
-        if base.__module__.startswith("django_idempotency.") or own_attribute(dispatch, "idempotency_policy"):
-            return found
-        found.append(dispatch)
-    return []  # The class itself is not protected.
+def _outer_dispatches(view: ViewInUse) -> list[Any]:
+    """Return each ``dispatch`` of a protected view that begins before the key is claimed."""
+    dispatches = [vars(base).get("dispatch") for base in reached_classes(view.cls)]
+    if protected := _find_protected_dispatch(reached_classes(view.cls)):
+        return dispatches[: dispatches.index(protected)]
+    # The protection is around the whole class, or else around its handlers, as that of the mixin is.
+    return [] if own_attribute(view.view, "idempotency_origin") else dispatches
 
 
 def reached_classes(cls: Any) -> Iterator[type]:

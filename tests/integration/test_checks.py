@@ -515,7 +515,7 @@ class TestNotInForce:
         assert all("idempotent_view" in message.hint for message in messages)
 
     def test_a_policy_without_the_mixin(self, of_views):
-        class Forgetful(APIView):
+        class Forgetful(_Unprotected):
             idempotency_policy = IdempotencyPolicy()
 
         messages = of_views(Forgetful.as_view())
@@ -699,9 +699,11 @@ def test_a_view_that_protects_nothing_has_no_faults(of_views):
 
 
 def test_a_hook_for_the_policy_needs_the_mixin(of_views):
-    (message,) = of_views(type("Pay", (APIView,), {"get_idempotency_policy": lambda self: None}).as_view())
+    hook = {"get_idempotency_policy": lambda self: None}
+    (message,) = of_views(type("Pay", (_Unprotected,), hook).as_view())
     assert ids([message]) == {"E020"}
     assert message.hint.startswith("Let Pay inherit IdempotencyMixin")
+    assert of_views(type("Read", (APIView,), hook).as_view()) == [], "it may share a base class with views that write"
 
 
 class TestMethods:
@@ -717,6 +719,7 @@ class TestMethods:
             protect(self.cancelling(View)).as_view(),
             self.cancelling(View, decorate=method_decorator(protect)).as_view(),
             self.cancelling(IdempotencyMixin, APIView).as_view(),
+            self.cancelling(IdempotencyMixin, type("Base", (APIView,), {"http_method_names": "delete"})).as_view(),
             self.cancelling(IdempotencyMixin, APIView, decorate=idempotent(methods=["POST"])).as_view(),
             idempotent(methods=["POST"])(api_view(["DELETE"])(_plain)),
             self.cancelling(IdempotencyMixin, GenericViewSet).as_view(
@@ -761,10 +764,20 @@ class TestAtomicBlocks:
         class Revised(_Protected):
             revision_atomic = True  # as RevisionMixin of django-reversion has it
 
+        @method_decorator(transaction.atomic, name="dispatch")
+        class Base(APIView):
+            pass
+
+        @method_decorator(transaction.atomic, name="dispatch")
+        class AroundHandler(View):
+            post = method_decorator(idempotent_view(scope=lambda _: "ann"))(lambda self, request: HttpResponse())
+
         function = idempotent_view(scope=by_header)(_plain)
         return [
             Decorated.as_view(),
             Overriding.as_view(),
+            type("Behind", (_Protected, Base), {}).as_view(),
+            AroundHandler.as_view(),
             Revised.as_view(),
             *map(transaction.atomic, (_Protected.as_view(), function)),
         ]
@@ -790,13 +803,17 @@ class TestAtomicBlocks:
             pass
 
         views = (function, Inside.as_view(), Plain.as_view(), transaction.atomic(_Unprotected.as_view()))
-        assert of_views(*views) == []
+        assert of_views(*views, bare(function)) == []
 
-    @each("middleware", ["RevisionMiddleware", "in_a_transaction"])
+    def test_on_a_database_without_keys(self, of_views):
+        assert of_views(transaction.atomic(using="reports")(_Protected.as_view())) == []
+
+    @each("middleware", ["RevisionMiddleware", "AtomicMiddleware", "in_a_transaction", "with_row_security"])
     def test_around_all_views(self, of_views, settings, middleware):
         settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.{middleware}"]
         assert of_views(_Unprotected.as_view()) == []
-        assert ids(of_views(_Protected.as_view())) == {"W043"}
+        messages = of_views(_Protected.as_view())
+        assert (ids(messages), messages[-1].obj) == ({"W043"}, settings.MIDDLEWARE[-1])
 
     @each("middleware", ["PatientMiddleware", "in_two_transactions"])
     def test_in_a_middleware_but_not_around_the_view(self, of_views, settings, middleware):
@@ -805,9 +822,9 @@ class TestAtomicBlocks:
 
     @pytest.mark.django_db
     def test_the_warnings_are_true(self, of_views, client, django_user_model):
-        of_views(*self.views()[:2])
+        of_views(*self.views()[:4])
         client.force_login(django_user_model.objects.create(username="ann"))
-        for url in ("/0/", "/1/"):
+        for url in ("/0/", "/1/", "/2/", "/3/"):
             with pytest.raises(ImproperlyConfigured, match="around an idempotent view"):
                 client.post(url, headers={"Idempotency-Key": "k"})
 
@@ -1001,6 +1018,23 @@ def in_a_transaction(get_response):
     return middleware
 
 
+def with_row_security(get_response):
+    def middleware(request):
+        with transaction.atomic():
+            with connection.cursor() as cursor:
+                cursor.execute("SET LOCAL app.shop = 'acme'")
+
+            return get_response(request)
+
+    return middleware
+
+
+class AtomicMiddleware:
+    @transaction.atomic
+    def __call__(self, request):
+        return self.get_response(request)
+
+
 def in_two_transactions(get_response):
     def middleware(request):
         with transaction.atomic():
@@ -1099,6 +1133,18 @@ class TestProjects:
         assert ids(of_views(view)) == {"W042"}
         settings.IDEMPOTENCY = {"FINGERPRINT": FingerprintRules(headers=["Host"])}
         assert of_views(view) == []
+
+    def test_operations_of_tenants_with_a_database_each(self, of_views, settings, add_database):
+        def found(**fields):
+            policy = IdempotencyPolicy(**{"mode": IdempotencyMode.PHASED} | fields)
+            return ids(of_views(_Protected.as_view(idempotency_policy=policy)))
+
+        add_database("globex")
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "globex")}
+        assert found() == set(), "no router chooses"
+        settings.DATABASE_ROUTERS = [object()]
+        assert found() == found(fingerprint=FingerprintRules(headers=["Host"])) == {"W056"}
+        assert found(scope=by_header) == found(using="default") == found(mode=IdempotencyMode.LEASED) == set()
 
     def test_two_functions_of_one_name(self, of_views):
         """One key on both would answer with what the other one recorded."""
