@@ -108,14 +108,16 @@ class Guard:
                     vars(self._view)[name] = self._before[name]
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
+        view = self._view
         try:
             response = dispatch(self._request, *args, **kwargs)
         except Exception as error:
+            if error is self._exception and self._exchange.is_refused_too_late(error):
+                return APIView.finalize_response(view, view.request, make_placeholder(HttpResponse()))
             if self._replacement is None or isinstance(error, DENIALS):
                 raise
             # An override of finalize_response may need data that only the handler returns.
             logger.exception("finalize_response failed for a recorded response or a refusal, which is sent without it.")
-            view = self._view
             return APIView.finalize_response(view, view.request, make_placeholder(self._replacement))
         return response if self._replacement is None else call_post_render_callbacks(response, self._replacement)
 

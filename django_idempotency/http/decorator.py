@@ -8,7 +8,7 @@ from inspect import unwrap
 from typing import Any, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -98,8 +98,13 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
                     replayed = exchange.admit(KeySource(request, resolved, endpoint, args, kwargs))
                     if replayed is not None:
                         return replayed
-                with exchange.functions_told_apart():
-                    response = view(request, *args, **kwargs)
+                try:
+                    with exchange.functions_told_apart():
+                        response = view(request, *args, **kwargs)
+                except Exception as error:
+                    if not exchange.is_refused_too_late(error):
+                        raise
+                    response = HttpResponse()
                 return exchange.finish(response)
         except IdempotencyError as error:
             if not exchange.is_in_charge:

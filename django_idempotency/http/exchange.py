@@ -18,6 +18,7 @@ from django.utils.translation import get_language
 
 from ..claims.claim import Claim, HandlerResult, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, outage_reported, report_outage
+from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions, report_after_commits
 from ..conf import current
 from ..core.contexts import contextmanager
@@ -229,6 +230,18 @@ class Exchange:
         if self._claim is not None:
             self._claim.leftovers.close_generators(error)
             self._claim.undo()
+
+    def is_refused_too_late(self, error: Exception) -> bool:
+        """Return ``True`` if Django would make a refusal of ``error``, although an operation has sealed its response.
+
+        The client would take a payment for one that has failed. Pass any response to ``finish`` then, which sends the
+        sealed one instead.
+        """
+        claim = self._claim
+        if not (isinstance(error, _REFUSALS_OF_DJANGO) and isinstance(claim, PhasedClaim) and claim.sealed):
+            return False
+        logger.warning("%s is sealed, so the refusal of its view is not sent.", claim.row.id, exc_info=error)
+        return True
 
     def keep_resets(self) -> None:
         """Call this after the handler, if more code of the project runs before ``finish``."""

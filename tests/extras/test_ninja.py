@@ -12,7 +12,7 @@ import pytest
 from django.conf.urls.i18n import i18n_patterns
 from django.contrib.auth.decorators import login_required, permission_required
 from django.contrib.auth.models import User
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import connection, transaction
 from django.urls import path
@@ -27,7 +27,7 @@ from ninja.security import APIKeyHeader, django_auth
 from ninja.testing import TestAsyncClient, TestClient
 from ninja.throttling import AuthRateThrottle
 
-from django_idempotency import drf, operations
+from django_idempotency import IdempotencyMode, drf, operations
 from django_idempotency.checks import check_views
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
@@ -409,6 +409,18 @@ def test_checks_judge_the_policy(site):
     publish()
     (found,) = check_views()
     assert (found.id, found.obj) == ("django_idempotency.E021", "tests.extras.test_ninja.acts")
+
+
+@pytest.mark.parametrize("way", [operation, async_operation])
+def test_a_refusal_after_an_operation_gives_way_to_its_response(site, way):
+    pay = operations.operation(f"extras.paid.{way.__name__}")(lambda op: op.finish(lambda: {"paid": True}))
+
+    def handler(call):
+        pay()
+        raise PermissionDenied
+
+    site.add(way(Handling(handler), {"mode": IdempotencyMode.PHASED}))
+    assert site.send().json() == {"paid": True}
 
 
 def test_a_check_finds_a_policy_for_other_methods(site):

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 from django.contrib.auth.models import User
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import BadRequest, ImproperlyConfigured
 from django.db import OperationalError, connections, transaction
 from django.http import StreamingHttpResponse
 from django.utils import timezone
@@ -652,6 +652,21 @@ def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pa
     put_up(site, viewset, handler)
     first = site.send()
     assert (first.status_code, first.json()["amount"]) == (201, 1)
+
+
+@pytest.mark.wide
+@every_framework
+def test_so_does_one_that_django_would_make_a_refusal_of(site, way, pay):
+    """The client would pay again, under a new key."""
+
+    def handler(call):
+        pay(amount=1)
+        raise BadRequest
+
+    put_up(site, way, handler)
+    first = site.send()
+    assert (first.status_code, first.json()["amount"]) == (201, 1)
+    assert_replays(site.send(), first)
 
 
 postgres_only = pytest.mark.skipif("connections['default'].vendor != 'postgresql'", reason="this is about PostgreSQL")
