@@ -348,8 +348,9 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
     file.seek(0, io.SEEK_END)
     size = file.tell()
     file.seek(0)
-    behind_wsgi = "wsgi.input" in request.META
-    if not size and behind_wsgi and "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower():
+    # nginx passes on that header to uWSGI, together with the length that it has counted.
+    lacks_length = "wsgi.input" in request.META and _read_length(request) is None
+    if not size and lacks_length and "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower():
         # Django would read an empty body, so all such requests would look the same.
         raise MalformedBody("it was sent in chunks, of which this server reads nothing; send a Content-Length")
     body: Body | None = None

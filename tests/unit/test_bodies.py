@@ -73,6 +73,8 @@ def test_no_body_is_no_body_whatever_it_is_called(content_type):
     # Behind WSGI, Django takes a body without a length for none.
     with pytest.raises(MalformedBody, match="sent in chunks"):
         read_body(post(content_type=content_type, headers={"Transfer-Encoding": "chunked"}))
+    counted_by_nginx = RequestFactory().generic("POST", "/", CONTENT_LENGTH="0", HTTP_TRANSFER_ENCODING="chunked")
+    assert read_body(counted_by_nginx) == EmptyBody()
 
 
 def test_an_empty_body_in_chunks_is_one_where_django_reads_them():
