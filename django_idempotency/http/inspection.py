@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from inspect import getclosurevars
+from itertools import chain
 from types import FunctionType
 from typing import Any
 
@@ -55,11 +56,13 @@ class ViewInUse:
         origin = own_attribute(self.view, "idempotency_origin")
         if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
             return True  # RevisionMixin of django-reversion
+        handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
-        of_dispatch = [*layers_of(_find_protected_dispatch(reached_classes(self.cls)))]
-        protected = [layer for layer in of_dispatch if own_attribute(layer, "idempotency_policy")][-1:]
+        methods = filter(_is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
+        stacks = [[*layers_of(each)] for each in methods]
+        protected = [[*filter(_is_protected, stack)][-1] for stack in stacks]
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
-        outside = [layer for layer in (*layers_of(self.callback), *of_dispatch) if id(layer) not in inside]
+        outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
         return any(map(is_atomic, outside))
 
@@ -243,4 +246,8 @@ def _has_method_that_dispatches(cls: type) -> bool:
 def _find_protected_dispatch(classes: Iterable[type]) -> Any:
     """Return the first ``dispatch`` under ``idempotent_view``, or None. A subclass may override it."""
     dispatches = (vars(base).get("dispatch") for base in classes)
-    return next((each for each in dispatches if own_attribute(each, "idempotency_policy")), None)
+    return next(filter(_is_protected, dispatches), None)
+
+
+def _is_protected(layer: Any) -> bool:
+    return own_attribute(layer, "idempotency_policy") is not None

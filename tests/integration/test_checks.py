@@ -778,6 +778,7 @@ class TestAtomicBlocks:
             Overriding.as_view(),
             type("Behind", (_Protected, Base), {}).as_view(),
             AroundHandler.as_view(),
+            type("OnHandler", (View,), {"post": transaction.atomic(AroundHandler.post)}).as_view(),
             Revised.as_view(),
             *map(transaction.atomic, (_Protected.as_view(), function)),
         ]
@@ -802,8 +803,14 @@ class TestAtomicBlocks:
         class Plain(View):
             pass
 
-        views = (function, Inside.as_view(), Plain.as_view(), transaction.atomic(_Unprotected.as_view()))
-        assert of_views(*views, bare(function)) == []
+        class InHandler(View):
+            @method_decorator(idempotent_view(scope=by_header))
+            @transaction.atomic
+            def post(self, request):
+                return HttpResponse()
+
+        views = (function, bare(function), Inside.as_view(), Plain.as_view(), InHandler.as_view())
+        assert of_views(*views, transaction.atomic(_Unprotected.as_view())) == []
 
     def test_on_a_database_without_keys(self, of_views):
         assert of_views(transaction.atomic(using="reports")(_Protected.as_view())) == []
@@ -822,11 +829,11 @@ class TestAtomicBlocks:
 
     @pytest.mark.django_db
     def test_the_warnings_are_true(self, of_views, client, django_user_model):
-        of_views(*self.views()[:4])
+        of_views(*self.views()[:5])
         client.force_login(django_user_model.objects.create(username="ann"))
-        for url in ("/0/", "/1/", "/2/", "/3/"):
+        for number in range(5):
             with pytest.raises(ImproperlyConfigured, match="around an idempotent view"):
-                client.post(url, headers={"Idempotency-Key": "k"})
+                client.post(f"/{number}/", headers={"Idempotency-Key": "k"})
 
 
 class _OnlyObjects(BasePermission):
