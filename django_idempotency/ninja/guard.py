@@ -122,7 +122,12 @@ class Guard:
             self._note(error)
             if not operation.is_async:  # An event loop must not wait for the database.
                 self._exchange.undo(error)
-            return HttpResponse() if self._exchange.is_refused_too_late(error) else on_exception(request, error)
+            try:
+                return on_exception(request, error)
+            except Exception as unhandled:
+                if not self._exchange.is_refused_too_late(unhandled):
+                    raise
+                return HttpResponse()
 
         guarded._run_checks = await_checks_and_claim if operation.is_async else run_checks_and_claim  # noqa: SLF001
         guarded.api.on_exception = undo_first

@@ -15,6 +15,7 @@ from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import connection, transaction
+from django.http import HttpResponse
 from django.urls import path
 from django.utils.functional import SimpleLazyObject
 from django.views.debug import ExceptionReporter
@@ -421,6 +422,22 @@ def test_a_refusal_after_an_operation_gives_way_to_its_response(site, way):
 
     site.add(way(Handling(handler), {"mode": IdempotencyMode.PHASED}))
     assert site.send().json() == {"paid": True}
+
+
+def test_the_exception_handler_still_gets_a_refusal_after_an_operation(site):
+    api, publish = add_api(site)
+    pay = operations.operation("extras.audited")(lambda op: op.finish(dict))
+    api.add_exception_handler(PermissionDenied, lambda *_: HttpResponse(status=403, headers={"X-Audit": "7"}))
+
+    @api.post("/pay")
+    @idempotent(endpoint="pay", mode="phased")
+    def refuse(request):
+        pay()
+        raise PermissionDenied
+
+    publish()
+    response = site.send(to="/api/pay")
+    assert (response.status_code, response.get("X-Audit")) == (201, "7")
 
 
 def test_a_check_finds_a_policy_for_other_methods(site):
