@@ -49,8 +49,8 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     drf, ninja = drf_inspection(), ninja_inspection()
     protected = [view for view in views if protections_of([view]) or (drf and drf.has_policy_hook(view))]
     for view in protected:
-        operations = ninja.find_in_atomic(view) if ninja else []
-        for name in [view.name] if view.is_in_atomic else operations:
+        outer = {view.name: view.outer_transactions} | (ninja.find_outer_transactions(view) if ninja else {})
+        for name in (name for name, aliases in outer.items() if aliases and aliases & _databases_of_keys(view)):
             yield found(
                 "E022",
                 "atomic() is around a view that has to open its own transaction, so each request with a key fails.",
@@ -72,11 +72,17 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             )
 
 
+def _databases_of_keys(view: ViewInUse) -> set[str | None]:
+    policies = [resolved(protection) for protection in protections_of([view])]
+    aliases = {alias_of(policy) for policy in policies if isinstance(policy, ResolvedPolicy)}
+    return aliases if aliases and None not in aliases else {*current().DATABASES}
+
+
 _OPENS_TRANSACTION = re.compile(
     r"""
     \batomic=self\.atomic  # django-reversion
-    | @(\w+\.)*atomic\b .*\n \s*def\ __call__
-    | \batomic\([^)]*\): .*\n (?P<indent>[ \t]+)(?=\S) (.*\n+(?P=indent))* .*get_response\(  # within the block
+    | @(\w+\.)*atomic(\(\))? \s+ def\ __call__
+    | \batomic\([^)]*\): .*\n+ (?P<indent>[ \t]+)(?=\S) (.*\n+(?P=indent))* [^\#\n]*get_response\(  # within the block
     """,
     re.VERBOSE,
 )

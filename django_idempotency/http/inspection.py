@@ -16,7 +16,6 @@ from django.urls import URLPattern, URLResolver, get_resolver
 from django.utils.decorators import method_decorator
 from django.views import View
 
-from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import dotted_path, layers_of, own_attribute
 from .validation import mentions
@@ -51,11 +50,11 @@ class ViewInUse:
         return not find_protections(self) and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
 
     @property
-    def is_in_atomic(self) -> bool:
-        """``True`` if ``atomic()`` is around the view outside its protection, ``False`` otherwise."""
+    def outer_transactions(self) -> set[str]:
+        """The databases on which ``atomic()`` is around the view outside its protection."""
         origin = own_attribute(self.view, "idempotency_origin")
         if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
-            return True  # RevisionMixin of django-reversion
+            return {DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
         handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
         methods = filter(_is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
@@ -64,7 +63,7 @@ class ViewInUse:
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
-        return any(map(is_atomic, outside))
+        return find_transactions(outside)
 
 
 @dataclass(frozen=True)
@@ -161,10 +160,10 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
     return methods
 
 
-def is_atomic(layer: Any) -> bool:
-    """Return ``True`` if a layer of a view opens a transaction on a database with keys, ``False`` otherwise."""
-    opens = layer is transaction.atomic or isinstance(layer, transaction.Atomic)
-    return opens and (own_attribute(layer, "using") or DEFAULT_DB_ALIAS) in current().DATABASES
+def find_transactions(layers: Iterable[Any]) -> set[str]:
+    """Return the databases on which these layers of a view open a transaction."""
+    blocks = (layer for layer in layers if layer is transaction.atomic or isinstance(layer, transaction.Atomic))
+    return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks}
 
 
 def has_unknown_decorator(handler: Any) -> bool:

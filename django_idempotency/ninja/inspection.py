@@ -11,7 +11,7 @@ from ninja.openapi import views as openapi
 from ninja.operation import Operation, PathView
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http.inspection import Protection, ViewInUse, has_unknown_decorator, is_atomic
+from ..http.inspection import Protection, ViewInUse, find_transactions, has_unknown_decorator
 from ..http.layers import dotted_path, layers_of, own_attribute
 
 
@@ -33,10 +33,10 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     ]
 
 
-def find_in_atomic(view: ViewInUse) -> list[str]:
-    """Return the names of the protected operations that have ``atomic()`` around them, as by ``decorate_view``."""
+def find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
+    """Return for each protected operation the databases on which ``decorate_view`` puts ``atomic()`` around it."""
     protected = filter(_find_policy, find_operations(view.callback))
-    return [dotted_path(each.view_func) for each in protected if any(map(is_atomic, layers_of(each.run)))]
+    return {dotted_path(each.view_func): find_transactions(layers_of(each.run)) for each in protected}
 
 
 def find_handlers(view: ViewInUse) -> dict[str, str]:

@@ -812,8 +812,12 @@ class TestAtomicBlocks:
         views = (function, bare(function), Inside.as_view(), Plain.as_view(), InHandler.as_view())
         assert of_views(*views, transaction.atomic(_Unprotected.as_view())) == []
 
-    def test_on_a_database_without_keys(self, of_views):
+    def test_on_another_database_than_that_of_its_keys(self, of_views, settings, add_database):
+        add_database("reports")
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "reports")}
         assert of_views(transaction.atomic(using="reports")(_Protected.as_view())) == []
+        view = _Protected.as_view(idempotency_policy=IdempotencyPolicy(using="reports"))
+        assert ids(of_views(transaction.atomic(using="reports")(view))) == {"E022"}
 
     @each("middleware", ["RevisionMiddleware", "AtomicMiddleware", "in_a_transaction", "with_row_security"])
     def test_around_all_views(self, of_views, settings, middleware):
