@@ -197,7 +197,7 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
 
 
 def derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
-    """Check that operations in two databases send other keys. Their records do not meet, so nothing is compared."""
+    """Check that operations in two databases derive different keys. No fingerprint is compared between them."""
     if not router.routers or len(current().DATABASES) == 1:
         return
     for protection, policy in _with_generic_scope(protections):

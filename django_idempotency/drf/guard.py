@@ -112,6 +112,7 @@ class Guard:
         try:
             response = dispatch(self._request, *args, **kwargs)
         except Exception as error:
+            # Only a refusal by the handler. One by finalize_response denies the caller the response.
             if error is self._exception and self._exchange.is_refused_too_late(error):
                 return APIView.finalize_response(view, view.request, make_placeholder(HttpResponse()))
             if self._replacement is None or isinstance(error, DENIALS):
@@ -143,7 +144,7 @@ class Guard:
 
     def _replace_handlers(self) -> None:
         view = self._view
-        # By "in", as the REST framework asks. That also serves ("post"), which is a string.
+        # Not an intersection: the REST framework also serves http_method_names = ("post"), which is a string.
         for method in (each for each in self._methods if each in view.http_method_names):
             # The view of a blog may keep a row in self.post, or look one up there when it knows its caller.
             is_look_up = isinstance(getattr(type(view), method, None), _PROPERTIES)

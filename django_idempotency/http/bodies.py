@@ -348,9 +348,7 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
     file.seek(0, io.SEEK_END)
     size = file.tell()
     file.seek(0)
-    # nginx passes on that header to uWSGI, together with the length that it has counted.
-    lacks_length = "wsgi.input" in request.META and _read_length(request) is None
-    if not size and lacks_length and "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower():
+    if not size and _has_unread_chunks(request):
         # Django would read an empty body, so all such requests would look the same.
         raise MalformedBody("it was sent in chunks, of which this server reads nothing; send a Content-Length")
     body: Body | None = None
@@ -368,6 +366,12 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
         return EmptyBody(tuple(pair for pair in media_type if pair[0] in ("charset", *_CONTENT_HEADERS)))
     file.seek(0)
     return body or OpaqueBody(digest_stream(file), media_type)
+
+
+def _has_unread_chunks(request: HttpRequest) -> bool:
+    is_chunked = "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower()
+    # nginx passes Transfer-Encoding on to uWSGI, although it has read the chunks and sends their length.
+    return is_chunked and "wsgi.input" in request.META and _read_length(request) is None
 
 
 def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body | None:

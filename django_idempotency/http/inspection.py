@@ -17,7 +17,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from .layers import dotted_path, layers_of, own_attribute
+from .layers import dotted_path, is_protected, layers_of, own_attribute
 from .validation import mentions
 
 
@@ -57,9 +57,9 @@ class ViewInUse:
             return {DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
         handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
-        methods = filter(_is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
+        methods = filter(is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
         stacks = [[*layers_of(each)] for each in methods]
-        protected = [[*filter(_is_protected, stack)][-1] for stack in stacks]
+        protected = [[*filter(is_protected, stack)][-1] for stack in stacks]
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
@@ -245,8 +245,4 @@ def _has_method_that_dispatches(cls: type) -> bool:
 def _find_protected_dispatch(classes: Iterable[type]) -> Any:
     """Return the first ``dispatch`` under ``idempotent_view``, or None. A subclass may override it."""
     dispatches = (vars(base).get("dispatch") for base in classes)
-    return next(filter(_is_protected, dispatches), None)
-
-
-def _is_protected(layer: Any) -> bool:
-    return own_attribute(layer, "idempotency_policy") is not None
+    return next(filter(is_protected, dispatches), None)

@@ -45,6 +45,11 @@ def own_attribute(layer: Any, name: str) -> Any:
     return _attributes(layer).get(name)
 
 
+def is_protected(layer: Any) -> bool:
+    """Return ``True`` if a decorator of this package has given ``layer`` a policy, ``False`` otherwise."""
+    return own_attribute(layer, "idempotency_policy") is not None
+
+
 def _attributes(layer: Any) -> Mapping[str, Any]:
     try:
         found = vars(layer)

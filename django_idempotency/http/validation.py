@@ -13,7 +13,7 @@ from typing import Any
 from django.utils.decorators import method_decorator
 from django.views import View
 
-from .layers import dotted_path, layers_of, own_attribute, reachable_from
+from .layers import dotted_path, is_protected, layers_of, own_attribute, reachable_from
 
 ACCESS_CONTROL = frozenset(
     {
@@ -89,7 +89,7 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
                 "cannot be protected: protect the functions that it calls by once, with the caller as their tenant."
             )
     # The inner protection would refuse each request with a key, because it finds the transaction of the outer one.
-    if any(own_attribute(layer, "idempotency_policy") for layer in layers_of(getattr(view, "dispatch", view))):
+    if any(map(is_protected, layers_of(getattr(view, "dispatch", view)))):
         raise TypeError(
             "This view has idempotent_view already, perhaps through a base class. To give subclasses policies of their "
             "own, decorate them, and not their base."
@@ -140,7 +140,7 @@ def _bases_after(method: MethodType) -> tuple[type, ...]:
     for position, cls in enumerate(classes, start=1):
         layers = [*layers_of(vars(cls).get(name))]
         inherited = (getattr(base, name, None) for base in cls.__bases__)
-        if any(own_attribute(each, "idempotency_policy") and each in layers for each in inherited):
+        if any(is_protected(each) and each in layers for each in inherited):
             continue  # A decorator of this subclass is around the protection of its base.
         # Not "is": monitoring, such as Datadog's, puts proxies in the place of methods.
         if any(layer == method.__func__ for layer in layers):
