@@ -11,7 +11,6 @@ from django.contrib.contenttypes.models import ContentType
 from django.db import connections
 from django.test import override_settings
 
-from django_idempotency.admin import base
 from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from tests.support.laboratory import LaboratoryFile
 from tests.support.records import claim
@@ -127,16 +126,27 @@ def decided_about(key):
     return key
 
 
-def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sqlite_file, settings, monkeypatch):
+def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     theirs = made.session()
     settings.IDEMPOTENCY = {"DATABASES": ("default", theirs)}
     key = decided_about(claim(using=theirs))
-    monkeypatch.setattr(base, "_has_other_users", lambda alias, user: alias == theirs)
-    pages = [superuser.get(page, follow=True) for page in (f"{LIST}find/?key={key.pk}", f"{LIST}{key.pk}/change/")]
+
+    def shown():
+        pages = (f"{LIST}find/?key={key.pk}", f"{LIST}{key.pk}/change/")
+        responses = [superuser.get(page, follow=True) for page in pages]
+        return [(each.status_code, b"The bank" in each.content) for each in responses]
+
+    without_staff = shown()
+    with connections[theirs].schema_editor() as editor:
+        editor.create_model(User)
+    User.objects.using(theirs).bulk_create([User(username="another", is_staff=True)])
+    with_staff = shown()
+    with connections[theirs].schema_editor() as editor:
+        editor.delete_model(User)
     key.delete()
     made.close()
-    assert [(page.status_code, b"The bank" in page.content) for page in pages] == [(200, False)] * 2
+    assert (without_staff, with_staff) == ([(200, True)] * 2, [(200, False)] * 2)
 
 
 def test_a_key_that_a_subclass_hides_does_not_lead_in_a_circle(superuser, monkeypatch):

@@ -1029,15 +1029,18 @@ def in_a_transaction(get_response):
     return middleware
 
 
+# fmt: off
 def with_row_security(get_response):
     def middleware(request):
         with transaction.atomic():
+
             with connection.cursor() as cursor:
                 cursor.execute("SET LOCAL app.shop = 'acme'")
 
             return get_response(request)
 
     return middleware
+# fmt: on
 
 
 class AtomicMiddleware:
@@ -1049,7 +1052,7 @@ class AtomicMiddleware:
 def in_two_transactions(get_response):
     def middleware(request):
         with transaction.atomic():
-            request.visits = Account.objects.count()
+            request.visits = Account.objects.count()  # committed before get_response()
         return get_response(request)
 
     return middleware

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 from django.contrib.auth.models import User
-from django.core.exceptions import BadRequest, ImproperlyConfigured
+from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
 from django.db import OperationalError, connections, transaction
 from django.http import StreamingHttpResponse
 from django.utils import timezone
@@ -644,29 +644,41 @@ def test_an_error_of_the_view_after_the_end_is_loud_and_the_answer_stands(site, 
     assert (again.status_code, again.json()["amount"]) == (201, 1)
 
 
-def test_an_error_that_is_handled_after_the_end_gives_way_to_the_answer(site, pay):
-    def handler(call):
-        pay(amount=1)
-        raise ValidationError("too late")
-
-    put_up(site, viewset, handler)
-    first = site.send()
-    assert (first.status_code, first.json()["amount"]) == (201, 1)
-
-
-@pytest.mark.wide
-@every_framework
-def test_so_does_one_that_django_would_make_a_refusal_of(site, way, pay):
+@pytest.mark.parametrize(
+    ("way", "refusal"),
+    [
+        (viewset, ValidationError),
+        pytest.param(viewset, BadRequest, marks=pytest.mark.wide),  # The REST framework leaves it to Django.
+        pytest.param(function, BadRequest, marks=pytest.mark.wide),
+    ],
+)
+def test_a_refusal_after_the_end_gives_way_to_the_answer(site, way, pay, refusal):
     """The client would pay again, under a new key."""
 
     def handler(call):
         pay(amount=1)
-        raise BadRequest
+        raise refusal("too late")
 
     put_up(site, way, handler)
     first = site.send()
     assert (first.status_code, first.json()["amount"]) == (201, 1)
     assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+@every_framework
+def test_a_refusal_before_the_operation_is_left_to_django(site, way):
+    put_up(site, way, raises(BadRequest))
+    assert (site.send().status_code, records()) == (400, 0)
+
+
+@pytest.mark.wide
+def test_finalize_response_can_deny_the_answer(site, pay):
+    def deny(self, request, response):
+        raise PermissionDenied
+
+    site.add(viewset(three_lines(pay), {"mode": IdempotencyMode.PHASED}, finalize_response=deny))
+    assert site.send().status_code == 403
 
 
 postgres_only = pytest.mark.skipif("connections['default'].vendor != 'postgresql'", reason="this is about PostgreSQL")
