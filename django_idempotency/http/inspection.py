@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from inspect import getclosurevars
 from itertools import chain
@@ -13,11 +13,10 @@ from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
-from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from .layers import dotted_path, is_protected, layers_of, own_attribute
+from .layers import decorators_in, dotted_path, is_protected, layers_of, own_attribute
 from .validation import mentions
 
 
@@ -54,7 +53,7 @@ class ViewInUse:
         """The databases on which ``atomic()`` is around the view outside its protection."""
         origin = own_attribute(self.view, "idempotency_origin")
         if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
-            return {DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
+            return {getattr(self.cls, "revision_using", None) or DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
         handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
         methods = filter(is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
@@ -63,7 +62,7 @@ class ViewInUse:
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
         outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
-        return find_transactions(outside)
+        return find_transactions(chain(outside, *map(_listed_above_protection, protected)))
 
 
 @dataclass(frozen=True)
@@ -177,10 +176,14 @@ def _find_decorators(layer: Any) -> list[str]:
         return []
     if not isinstance(layer, FunctionType):
         return [type(layer).__module__]
-    module = layer.__globals__.get("__name__", "")
-    if module == method_decorator.__module__ and "decorators" in layer.__code__.co_freevars:
-        return [getattr(each, "__module__", "") for each in getclosurevars(layer).nonlocals["decorators"]]
-    return [module]
+    return [getattr(each, "__module__", "") for each in decorators_in(layer)] or [layer.__globals__.get("__name__", "")]
+
+
+def _listed_above_protection(layer: Any) -> Sequence[Any]:
+    """Return the decorators that one ``method_decorator`` puts around ``idempotent_view``."""
+    listed = decorators_in(layer)
+    ours = (place for place, each in enumerate(listed) if dotted_path(each).startswith("django_idempotency."))
+    return listed[next(ours, len(listed)) :]
 
 
 _HARMLESS = (

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from inspect import getattr_static
+from inspect import getattr_static, getclosurevars
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
 
+from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import SAFE_METHODS
@@ -38,6 +39,12 @@ def reachable_from(view: Any) -> Iterator[Any]:
         yield layer
         for choice in _choices_of(layer):
             yield from layers_of(choice)
+
+
+def decorators_in(layer: Any) -> Sequence[Any]:
+    """Return the decorators of a layer that ``method_decorator`` has made, innermost first. Other layers have none."""
+    is_made = isinstance(layer, FunctionType) and layer.__globals__.get("__name__") == method_decorator.__module__
+    return getclosurevars(layer).nonlocals.get("decorators", ()) if is_made else ()
 
 
 def own_attribute(layer: Any, name: str) -> Any:

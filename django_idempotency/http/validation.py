@@ -6,14 +6,13 @@ A view is refused if a replay could skip its access control, or if its keys coul
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from inspect import getclosurevars, unwrap
+from inspect import unwrap
 from types import CodeType, FunctionType, MethodType
 from typing import Any
 
-from django.utils.decorators import method_decorator
 from django.views import View
 
-from .layers import dotted_path, is_protected, layers_of, own_attribute, reachable_from
+from .layers import decorators_in, dotted_path, is_protected, layers_of, own_attribute, reachable_from
 
 ACCESS_CONTROL = frozenset(
     {
@@ -173,14 +172,13 @@ def find_access_decorator(*handlers: Any) -> str | None:
 
 
 def _find_module(layer: Any) -> str | None:
-    # Not its __module__, which functools.wraps copies from the view. decorator_from_middleware keeps a middleware.
-    module = layer.__globals__.get("__name__") if isinstance(layer, FunctionType) else type(layer).__module__
-    if module == method_decorator.__module__:
+    if decorators := decorators_in(layer):
         # Each call of the method is decorated anew, so the decorators have not made a layer yet. Many call another one,
         # as staff_member_required calls user_passes_test.
-        decorators = getclosurevars(layer).nonlocals.get("decorators", ())
         # A new function for each, because a decorator may mark it, and refuse one that is marked, as drf-yasg does.
         return find_access_decorator(*(decorate(lambda *_, **__: None) for decorate in decorators))
+    # Not its __module__, which functools.wraps copies from the view. decorator_from_middleware keeps a middleware.
+    module = layer.__globals__.get("__name__") if isinstance(layer, FunctionType) else type(layer).__module__
     is_opposite = getattr(layer, "__name__", "") == "login_not_required"
     return module if module in ACCESS_CONTROL and not is_opposite else None
 

@@ -748,6 +748,15 @@ def test_access_control_that_a_package_adds_to_a_handler_later(of_views):
     assert ids(of_views(view)) == {"E018"}
 
 
+def _with_listed(*decorators):
+    @method_decorator(decorators, name="dispatch")
+    class Listed(View):
+        def post(self, request):
+            return HttpResponse()
+
+    return Listed.as_view()
+
+
 class TestAtomicBlocks:
     """The project's own transaction around a view that has to open one."""
 
@@ -779,6 +788,7 @@ class TestAtomicBlocks:
             type("Behind", (_Protected, Base), {}).as_view(),
             AroundHandler.as_view(),
             type("OnHandler", (View,), {"post": transaction.atomic(AroundHandler.post)}).as_view(),
+            _with_listed(transaction.atomic, idempotent_view(scope=lambda _: "ann")),
             Revised.as_view(),
             *map(transaction.atomic, (_Protected.as_view(), function)),
         ]
@@ -811,6 +821,12 @@ class TestAtomicBlocks:
 
         views = (function, bare(function), Inside.as_view(), Plain.as_view(), InHandler.as_view())
         assert of_views(*views, transaction.atomic(_Unprotected.as_view())) == []
+        assert of_views(_with_listed(idempotent_view(scope=by_header), transaction.atomic)) == []
+
+        def own_decorator(view):
+            return idempotent_view(scope=by_header)(view)
+
+        assert of_views(_with_listed(own_decorator, transaction.atomic)) == []
 
     def test_on_another_database_than_that_of_its_keys(self, of_views, settings, add_database):
         add_database("reports")
@@ -818,6 +834,8 @@ class TestAtomicBlocks:
         assert of_views(transaction.atomic(using="reports")(_Protected.as_view())) == []
         view = _Protected.as_view(idempotency_policy=IdempotencyPolicy(using="reports"))
         assert ids(of_views(transaction.atomic(using="reports")(view))) == {"E022"}
+        revised = type("Revised", (_Protected,), {"revision_atomic": True, "revision_using": "reports"})
+        assert of_views(revised.as_view()) == []
 
     @each("middleware", ["RevisionMiddleware", "AtomicMiddleware", "in_a_transaction", "with_row_security"])
     def test_around_all_views(self, of_views, settings, middleware):
@@ -833,9 +851,9 @@ class TestAtomicBlocks:
 
     @pytest.mark.django_db
     def test_the_warnings_are_true(self, of_views, client, django_user_model):
-        of_views(*self.views()[:5])
+        of_views(*self.views()[:6])
         client.force_login(django_user_model.objects.create(username="ann"))
-        for number in range(5):
+        for number in range(6):
             with pytest.raises(ImproperlyConfigured, match="around an idempotent view"):
                 client.post(f"/{number}/", headers={"Idempotency-Key": "k"})
 
