@@ -113,7 +113,7 @@ class Guard:
             response = dispatch(self._request, *args, **kwargs)
         except Exception as error:
             # Only a refusal by the handler. One by finalize_response denies the caller the response.
-            if error is self._exception and self._exchange.is_refused_too_late(error):
+            if error is self._exception and self._exchange.drop_late_refusal(error):
                 return APIView.finalize_response(view, view.request, make_placeholder(HttpResponse()))
             if self._replacement is None or isinstance(error, DENIALS):
                 raise

@@ -102,7 +102,7 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
                     with exchange.functions_told_apart():
                         response = view(request, *args, **kwargs)
                 except Exception as error:
-                    if not exchange.is_refused_too_late(error):
+                    if not exchange.drop_late_refusal(error):
                         raise
                     response = HttpResponse()
                 return exchange.finish(response)

@@ -231,11 +231,12 @@ class Exchange:
             self._claim.leftovers.close_generators(error)
             self._claim.undo()
 
-    def is_refused_too_late(self, error: Exception) -> bool:
-        """Return ``True`` if Django would make a refusal of ``error``, although an operation has sealed its response.
+    def drop_late_refusal(self, error: Exception) -> bool:
+        """Log ``error`` if Django would make a refusal of it, although an operation has sealed its response.
 
-        The client would take a payment for one that has failed. Pass any response to ``finish`` then, which sends the
-        sealed one instead.
+        The client would take a payment for one that has failed.
+
+        :returns: whether the error is dropped. Pass any response to ``finish`` then, which sends the sealed one.
         """
         claim = self._claim
         if not (isinstance(error, _REFUSALS_OF_DJANGO) and isinstance(claim, PhasedClaim) and claim.sealed):

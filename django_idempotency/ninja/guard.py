@@ -125,7 +125,7 @@ class Guard:
             try:
                 return on_exception(request, error)
             except Exception as unhandled:
-                if not self._exchange.is_refused_too_late(unhandled):
+                if not self._exchange.drop_late_refusal(unhandled):
                     raise
                 return HttpResponse()
 
