@@ -158,7 +158,7 @@ class PhasedClaim(CommittedClaim):
             self.sealed = self.policy.unpack(record.response)
         else:
             cause = self.doubt or error or UnfinishedOperation()
-            traceback = None if isinstance(error, IdempotencyError) else error
+            traceback = None if isinstance(error, IdempotencyError) and error.retry_after is not None else error
             needs_review = isinstance(error, NeedsReview)
             # A retry may continue at once, unless another system may still be working on a call.
             end_lease = not needs_review and record.progress is not None and record.progress.open_call is None

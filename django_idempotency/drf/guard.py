@@ -96,7 +96,7 @@ class Guard:
                 self._guard_handlers()
                 return self._finish(self._dispatch(dispatch, args, kwargs))
         except IdempotencyError as error:
-            if not self._exchange.is_in_charge:
+            if not self._exchange.is_refusal(error):
                 raise
             return self._refuse_late(error)
         finally:
@@ -169,10 +169,10 @@ class Guard:
                 self._replacement = self._exchange.admit(_ViewSource(self._view, request, policy, method, handler))
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
-            with self._exchange.functions_told_apart():
-                return handler(*args, **kwargs)
+            return handler(*args, **kwargs)
         except Exception as error:
-            if isinstance(error, IdempotencyError) and self._exchange.is_in_charge:
+            self._exchange.note_raised(error)
+            if self._exchange.is_refusal(error):
                 # Not raised further, because an exception handler of the project could only make it less exact.
                 self._replacement = self._refuse(self._abandon(error))
                 return make_placeholder(self._replacement)

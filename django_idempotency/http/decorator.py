@@ -99,15 +99,15 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
                     if replayed is not None:
                         return replayed
                 try:
-                    with exchange.functions_told_apart():
-                        response = view(request, *args, **kwargs)
+                    response = view(request, *args, **kwargs)
                 except Exception as error:
+                    exchange.note_raised(error)
                     if not exchange.drop_late_refusal(error):
                         raise
                     response = HttpResponse()
                 return exchange.finish(response)
         except IdempotencyError as error:
-            if not exchange.is_in_charge:
+            if not exchange.is_refusal(error):
                 raise
             return problem_response(error, html=_wants_html(request))
 

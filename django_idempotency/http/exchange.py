@@ -6,8 +6,9 @@ import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeGuard
 from uuid import uuid4
+from weakref import ref
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure
@@ -94,7 +95,7 @@ class Exchange:
     """One request to a protected view, from the transactions that it opens to its response.
 
     Use it in a ``with`` statement: call ``admit``, then the handler, then ``finish``. If an exception leaves the
-    block, the claim is rolled back. If that is an :class:`IdempotencyError` and ``is_in_charge`` is true, send it.
+    block, the claim is rolled back. Send that exception if ``is_refusal`` says so.
     """
 
     def __init__(self, request: HttpRequest, transactions: RequestTransactions) -> None:
@@ -104,8 +105,10 @@ class Exchange:
         self._unprotected: tuple[RequestOutcome, str] | None = None
         """The outcome and the endpoint to report if the request runs without a claim."""
         self._session = SessionKeeper(request)
-        self.is_in_charge = False
+        self._is_in_charge = False
         """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
+        self._of_function: Callable[[], Exception | None] = lambda: None
+        """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
 
     def __enter__(self) -> Self:
         return self
@@ -122,15 +125,15 @@ class Exchange:
 
         :raises IdempotencyError: the request is refused. The handler must not run.
         """
-        self.is_in_charge = True
+        self._is_in_charge = True
         try:
             with keep_place(self._request, source.request):
                 request = self._read(source)
             stop_keeping(self._request)
-            self.is_in_charge = request is not None
+            self._is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)
         finally:
-            if self.is_in_charge and self._claim is None:
+            if self._is_in_charge and self._claim is None:
                 self._hide_fields()
 
     def _hide_fields(self) -> None:
@@ -154,26 +157,25 @@ class Exchange:
             if not (is_out_of_reach(error) and (endpoint := find_unclaimed())):
                 raise
             report(RequestOutcome.UNAVAILABLE, endpoint)
-            self.is_in_charge = True
+            self._is_in_charge = True
             self._hide_fields()
             raise report_outage(error) from error
         except IdempotencyError as error:  # The authentication may call a function under once.
-            self.is_in_charge = self.is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
+            self._is_in_charge = self._is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
             raise
 
-    @contextmanager
-    def functions_told_apart(self) -> Iterator[None]:
-        """Call the handler in this block. A refusal that no retry helps against is not about the key of its request.
+    def note_raised(self, error: Exception) -> None:
+        """Call this with what the handler has raised.
 
-        :raises RuntimeError: the handler has called a function under ``once``, whose key was refused.
+        If it is a refusal that no retry helps against, it is about the key of a function under ``once``. To the client,
+        it would say that something is wrong with the key of the request.
         """
-        try:
-            yield
-        except IdempotencyError as error:
-            if self._claim is None or _has_failed(error):  # as by an operation
-                raise
-            message = f"A function that the view calls has a key of its own, and was refused: {error}"
-            raise RuntimeError(message) from error
+        if isinstance(error, IdempotencyError) and self._claim is not None and not _has_failed(error):
+            self._of_function = ref(error)
+
+    def is_refusal(self, error: Exception) -> TypeGuard[IdempotencyError]:
+        """Return ``True`` if the client must get ``error`` as a problem, ``False`` if it is left to the project."""
+        return self._is_in_charge and isinstance(error, IdempotencyError) and error is not self._of_function()
 
     def _read(self, source: KeySource) -> KeyedRequest | None:
         """Return the request with its key, or None if it runs without a claim."""
@@ -309,14 +311,14 @@ class Exchange:
             error = better
             raise
         finally:
-            if self.is_in_charge and _has_failed(error):
+            if self._is_in_charge and _has_failed(error):
                 # We make a response of this error, so Django would commit. But the client repeats the request, and with
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
-            if self.is_in_charge and isinstance(error, LeaseLost):
+            if self._is_in_charge and isinstance(error, LeaseLost):
                 self._session.leave()  # The retry needs it as it was, such as with its cart.
-            if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
+            if self._is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave_in_outage()
             self._report_unprotected(report)
 

@@ -91,7 +91,7 @@ class Guard:
             with self._exchange, self._exchange.outage_refused(self._find_unclaimed):
                 return self._exchange.finish(handle(), self._exception)
         except IdempotencyError as error:
-            if not self._exchange.is_in_charge:
+            if not self._exchange.is_refusal(error):
                 raise
             return problem_response(error)
         finally:
@@ -159,10 +159,9 @@ class Guard:
 
     def _note(self, error: Exception) -> None:
         """Keep the error, which decides whether the response that is made of it will be recorded."""
-        if isinstance(error, IdempotencyError) and self._exchange.is_in_charge:
-            # An operation raised it. An exception handler of the project could only make it less exact.
-            with self._exchange.functions_told_apart():
-                raise error
+        self._exchange.note_raised(error)
+        if self._exchange.is_refusal(error):
+            raise error  # An operation raised it. An exception handler of the project could only make it less exact.
         if is_out_of_reach(error) and self._find_unclaimed():
             raise error  # for outage_refused. An exception handler of the project may make 500 of any error.
         self._exception = error

@@ -30,7 +30,7 @@ from ninja.throttling import AuthRateThrottle
 
 from django_idempotency import IdempotencyMode, drf, operations
 from django_idempotency.checks import check_views
-from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.core.errors import KeyReused, OutcomeUnknown
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body
 from django_idempotency.ninja import idempotent
@@ -269,6 +269,19 @@ def test_an_exception_handler_does_not_replace_a_refusal(site):
 
     publish()
     assert problem(site.send(to="/api/pay")) == "outcome-unknown"
+
+
+def test_an_exception_handler_gets_the_refusal_of_a_function(site):
+    api, publish = add_api(site)
+    api.add_exception_handler(KeyReused, lambda *_: HttpResponse(status=402))
+
+    @api.post("/pay")
+    @idempotent(endpoint="pay")
+    def pay(request):
+        raise KeyReused  # as a function under once does
+
+    publish()
+    assert site.send(to="/api/pay").status_code == 402
 
 
 def test_nothing_is_read_or_held_for_a_caller_who_is_not_let_in(site):

@@ -12,6 +12,7 @@ from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.admin.story import judge
+from django_idempotency.core.errors import KeyReused
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.ages import with_ages
@@ -132,3 +133,8 @@ def test_an_exception_handler_that_makes_up_for_the_error_keeps_what_it_wrote(si
     first = site.send()
     assert (first.status_code, rows()) == (201, 1)
     assert_replays(site.send(), first)
+
+
+def test_the_exception_handler_gets_the_refusal_of_a_function_as_it_was(site):
+    site.add(view([KeyReused()], 409))
+    assert (site.send().json(), rows()) == ({"code": "KeyReused"}, 0)

@@ -19,6 +19,7 @@ from rest_framework.views import exception_handler
 
 from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode
 from django_idempotency.claims.claim import current_claim
+from django_idempotency.core.errors import KeyReused
 from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, Happened, MisusedOperation, NotStorable, derive_key, operation
@@ -355,6 +356,18 @@ def test_the_projects_exception_handler_does_not_make_something_else_of_it(site,
     response = site.send()
     assert (response.status_code, problem(response)) == (503, "outcome-unknown")
     assert problem(site.send()) == then
+
+
+@pytest.mark.wide
+def test_the_log_shows_which_function_was_refused_in_an_operation(site, caplog):
+    def failing(op):
+        op.phase("first", lambda: None)
+        raise KeyReused  # as a function under once does
+
+    fail = operation(f"scenarios.fail.{next(_numbers)}")(failing)
+    put_up(site, viewset, lambda call: Reply(fail().status))
+    assert problem(site.send()) == "outcome-unknown"
+    assert "in failing" in caplog.text
 
 
 def test_a_retry_continues_at_once_if_no_other_system_may_be_at_work(site):
