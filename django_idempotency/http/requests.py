@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, urlencode
 from django.apps import apps
 from django.conf import settings
 from django.contrib.auth import get_user_model
+from django.core.handlers.asgi import ASGIRequest
 from django.db import DEFAULT_DB_ALIAS, router
 from django.http import Http404, HttpRequest
 from django.http.request import HttpHeaders
@@ -124,7 +125,7 @@ def read_content(
         body=body,
         principal=principal,
         url_kwargs=_read_url(args, kwargs, skip_arguments, _read_path(request, suffix, version)),
-        query=remove_parameters(request.META.get("QUERY_STRING", ""), skip_parameters),
+        query=remove_parameters(_read_query(request), skip_parameters),
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),
     )
 
@@ -140,6 +141,12 @@ def _read_header(request: HttpRequest, name: str) -> str:
     # request.headers do not change when a middleware changes META, and the view may read either.
     first, now = request.headers.get(name, ""), HttpHeaders(request.META).get(name, "")
     return str(first) if first == now else as_text([first, now])
+
+
+def _read_query(request: HttpRequest) -> str:
+    """Return the query string with one character for each byte, as WSGI has it. Under ASGI, Django has decoded it."""
+    query: str = request.META.get("QUERY_STRING", "")
+    return query.encode(errors="surrogatepass").decode("latin-1") if isinstance(request, ASGIRequest) else query
 
 
 def remove_parameters(query: str, names: Collection[str | None]) -> str:

@@ -14,11 +14,12 @@ import pytest
 from django import forms
 from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured
-from django.test import RequestFactory
+from django.test import AsyncRequestFactory, RequestFactory
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.conf import current
 from django_idempotency.core.errors import MalformedKey
+from django_idempotency.core.fingerprint import fingerprint
 from django_idempotency.http.arguments import arguments_as_text
 from django_idempotency.http.requests import has_key, read_content, read_key, remove_parameters
 from tests.support.tables import each
@@ -154,6 +155,16 @@ def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(va
 )
 def test_parameters_that_choose_a_representation_are_left_out(query, names, left):
     assert remove_parameters(query, names) == left
+
+
+def test_under_asgi_an_unescaped_query_is_compared_by_what_the_view_reads():
+    policy = current().resolve(IdempotencyPolicy())
+
+    def read(query):
+        request = AsyncRequestFactory().request(method="POST", path="/", query_string=query.encode())
+        return fingerprint(read_content(request, lambda: None, (), {}, policy), policy.fingerprint)
+
+    assert read("name=é") == read("name=%C3%A9") != read("name=Ã©")
 
 
 def test_the_text_of_an_argument_does_not_double_with_each_level():
