@@ -48,6 +48,8 @@ def sqlstate(error: BaseException) -> str | None:
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
     original = cause or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
+    if state is None and "number of parameters must be" in f"{original}":
+        return "54000"  # libpq has refused to send the statement. Like a lost session, that has no SQLSTATE.
     return "08006" if state in ("XX000", "57000") and _ends_session(original) else state
 
 
@@ -75,7 +77,7 @@ _TRANSIENT = {
 def transient_cause(error: BaseException) -> str | None:
     """Return why a request failed that can succeed if it is repeated as a whole, or ``None`` for other errors."""
     if is_out_of_reach(error):
-        return "its session was ended: by a restart, a failover, an administrator, or the network"
+        return "a connection was lost or refused, as after a restart, a failover or a fault of the network"
     return _TRANSIENT.get(sqlstate(error) or "")
 
 

@@ -397,13 +397,20 @@ def test_errors_that_a_repetition_gets_past_are_told_from_those_it_does_not(shar
         ("DO $$ BEGIN RAISE SQLSTATE '40001'; END $$", "could not be serialized"),
         ("DO $$ BEGIN RAISE SQLSTATE '40P01'; END $$", "deadlock"),
         ("SET statement_timeout = '1ms'; SELECT pg_sleep(10)", "cancelled"),
-        ("SELECT pg_terminate_backend(pg_backend_pid())", "its session was ended"),
+        ("SELECT pg_terminate_backend(pg_backend_pid())", "a connection was lost"),
     ):
         with pytest.raises(Error) as failed:
             shared_lab.do(statement)
         said = transient_cause(failed.value)
         assert said is None if reason is None else reason in said, statement
     assert transient_cause(ValueError()) is None
+
+
+def test_a_statement_that_the_driver_refuses_to_send_is_no_outage(shared_lab):
+    alias = shared_lab.session(options={"server_side_binding": True})
+    with pytest.raises(Error, match="number of parameters") as failed, connections[alias].cursor() as cursor:
+        cursor.execute(f"SELECT 1 IN ({', '.join(['%s'] * 2**16)})", [1] * 2**16)
+    assert transient_cause(failed.value) is None
 
 
 # --- connections of our own ---
