@@ -15,7 +15,16 @@ from django.core.signals import setting_changed
 
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
-from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
+from .core.policy import (
+    FIELD_VALIDATORS,
+    IdempotencyPolicy,
+    PolicyError,
+    ResolvedPolicy,
+    boolean,
+    duration,
+    function,
+    text,
+)
 from .core.states import IdempotencyMode
 
 
@@ -142,6 +151,12 @@ SETTINGS: dict[str, Setting] = {
         _urls,
         'Beginnings of URLs that need no protection, such as ["/api/token/"]. If it is set, a check names all other '
         "endpoints without protection. None: no check.",
+    ),
+    "ADMIN_DATABASES": Setting(
+        None,
+        function,
+        "Callable from request to the aliases whose keys the admin shows to its user. None: the database of that user, "
+        "and those without staff.",
     ),
     "COUNTS": Setting(True, boolean, "Count how often each outcome occurs, by minute, in the first of DATABASES."),
     "PROMETHEUS": Setting(False, boolean, 'Export metrics through prometheus-client (the extra "prometheus").'),

@@ -55,10 +55,10 @@ def schema_of_tenant() -> str | None:
     return " ".join(filter(None, (getattr(each, "schema_name", None) for each in chosen))) or None
 
 
-def written_to(model: type[Model]) -> str | None:
+def written_to(model: type[Model], **hints: Any) -> str | None:
     """Return the database that the rows of a model are written to, or None if a router needs a tenant to know it."""
     try:
-        return router.db_for_write(model)
+        return router.db_for_write(model, **hints)
     except Exception:  # noqa: BLE001 - code of the project, which may raise anything without a tenant
         return None
 

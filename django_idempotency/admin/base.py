@@ -18,7 +18,7 @@ from django.utils.http import urlencode
 from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN
-from ..scopes import connections_of_tenants, have_tenants_schemas
+from ..scopes import connections_of_tenants, have_tenants_schemas, written_to
 from ..storage.errors import is_out_of_reach, sqlstate
 from ..storage.schema import is_missing
 
@@ -61,20 +61,24 @@ class KeyPages(_ModelAdmin):
 def databases_of(request: Any) -> tuple[str, ...]:
     """Return the databases whose keys this person may see.
 
-    If each tenant has a database, it has its own superusers. So a database with other users is left out.
+    If each tenant has a database, it has its own superusers. So a database with other staff is left out, unless the
+    setting ADMIN_DATABASES decides.
     """
     if not hasattr(request, "idempotency_databases"):  # A page asks several times, and a server may be down.
         request.idempotency_databases = {}
         for alias in current().DATABASES:
             try:
-                if not _has_other_users(alias, request.user):
+                if _may_see(request, alias):
                     request.idempotency_databases[alias] = None
             except DatabaseFailure as error:
                 if not is_out_of_reach(error):
                     raise
                 request.idempotency_databases[alias] = error
     if not request.idempotency_databases:
-        raise PermissionDenied("The database of the keys has other staff, so it is taken for that of another tenant.")
+        raise PermissionDenied(
+            "This person may see the keys of no database. Unless IDEMPOTENCY['ADMIN_DATABASES'] decides, a database "
+            "with staff of its own is taken for that of another tenant."
+        )
     return tuple(request.idempotency_databases)
 
 
@@ -101,20 +105,21 @@ def database_of(request: HttpRequest) -> str:
     return require_checked(request, database_asked_for(request))
 
 
-def _has_other_users(alias: str, user: Any) -> bool:
+def _may_see(request: Any, alias: str) -> bool:
+    if choose := current().ADMIN_DATABASES:
+        return alias in set(choose(request))
+    user, model = request.user, get_user_model()
+    # A copy of the user in another database proves nothing: a superuser can edit their own row until the two are equal.
+    return alias in (user._state.db, written_to(model, instance=user)) or not _has_staff(alias, model)
+
+
+def _has_staff(alias: str, model: Any) -> bool:
     # The router is not asked whether users belong there: that of tenants may say no for all but the present one.
-    if user._state.db == alias:
-        return False
-    model: Any = get_user_model()
-    fields = {field.name for field in model._meta.fields}
     # Customers may be copied there, for foreign keys.
-    staff = model._base_manager.using(alias).filter(**dict.fromkeys(fields & {"is_staff"}, True))
-    peers = staff.filter(**{name: getattr(user, name) for name in fields & {"is_active", "is_superuser"}})
-    # The first superusers of two tenants can have the same id and name, or under single sign-on the same password.
-    same = peers.filter(pk=user.pk, password=user.password, **{model.USERNAME_FIELD: user.get_username()})
+    conditions = {field.name: True for field in model._meta.fields if field.name == "is_staff"}
     try:
         with transaction.atomic(alias):
-            return staff.exists() and not same.exists()
+            return bool(model._base_manager.using(alias).filter(**conditions).exists())
     except DatabaseFailure as error:
         if is_missing(error):
             return False  # Users are elsewhere.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -11,8 +12,10 @@ from django.contrib.contenttypes.models import ContentType
 from django.db import connections
 from django.test import override_settings
 
+from django_idempotency.admin.base import databases_of
 from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from tests.support.laboratory import LaboratoryFile
+from tests.support.recipes import run_recipe
 from tests.support.records import claim
 
 pytestmark = pytest.mark.wide
@@ -86,6 +89,14 @@ def test_a_router_need_not_know_where_a_key_is(superuser, sqlite_file, settings)
     made.close()
 
 
+class UsersAreWrittenTo:
+    def __init__(self, alias):
+        self.alias = alias
+
+    def db_for_write(self, model, **hints):
+        return self.alias if model is User else None
+
+
 def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     theirs = made.session()
@@ -105,19 +116,34 @@ def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superus
     assert shown() == "default"
     with override_settings(DATABASE_ROUTERS=[Mock(["allow_migrate"], allow_migrate=lambda *_, **__: False)]):
         assert shown() == "default", "the router of tenants may migrate only the present one"
-    User.objects.using(theirs).update(password=me.password)
-    assert shown() == "default", "they are no superuser there"
-    User.objects.using(theirs).update(is_superuser=True)
-    assert shown() == theirs, "the same people are in both"
-    User.objects.using(theirs).update(is_active=False)
-    assert shown() == "default", "they could not log in there"
-    User.objects.using(theirs).update(is_active=True, username="another")
-    assert shown() == "default", "under single sign-on, all have the same empty password"
+    User.objects.using(theirs).update(password=me.password, is_superuser=True)
+    assert shown() == "default", "under single sign-on, all passwords are empty, and a superuser can choose a name"
+    with override_settings(DATABASE_ROUTERS=[UsersAreWrittenTo(theirs)]):
+        assert shown() == theirs, "the user was read from a replica of it"
+    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs), "ADMIN_DATABASES": lambda request: [theirs]}
+    assert shown() == superuser.get(LIST, {"db": "default"}).context["cl"].queryset.db == theirs
     settings.IDEMPOTENCY = {"DATABASES": (theirs,)}
     assert superuser.get(LIST).status_code == 403
     with connections[theirs].schema_editor() as editor:
         editor.delete_model(User)
     made.close()
+
+
+def test_without_a_router_the_default_database_is_not_that_of_each_user(superuser, lab, settings, rf):
+    """The authentication of a tenant may choose the database of its users by using()."""
+    request = rf.get("/")
+    request.user = User.objects.get()
+    request.user._state.db = theirs = lab.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs)}
+    assert databases_of(request) == (theirs,)
+
+
+def test_the_guide_shows_a_tenant_its_own_database_and_the_support_all(lab, settings):
+    theirs = lab.session()
+    names = {"DATABASES": settings.DATABASES, "IDEMPOTENCY": {"DATABASES": ("default", theirs)}}
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "def databases_for_staff", **names).IDEMPOTENCY
+    for is_support, shown in [(False, (theirs,)), (True, ("default", theirs))]:
+        assert databases_of(SimpleNamespace(tenant=SimpleNamespace(is_support=is_support, database=theirs))) == shown
 
 
 def decided_about(key):
