@@ -96,7 +96,8 @@ def _choices_of(layer: Any) -> list[Any]:
     else:
         return []  # An object may keep views for other reasons, such as a decorator that counts their requests.
     for views in [value for value in held if issubclass(type(value), dict)]:
-        held += [view for name, view in dict.items(views) if name not in _SAFE_NAMES]
+        # A list first, because other requests may change the dictionary, such as the counters of a throttle.
+        held += [view for name, view in [*dict.items(views)] if name not in _SAFE_NAMES]
     return [each for each in held if callable(each) and (not isinstance(each, type) or issubclass(each, View))]
 
 

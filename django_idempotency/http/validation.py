@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from inspect import unwrap
 from types import CodeType, FunctionType, MethodType
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from django.views import View
 
@@ -72,6 +73,21 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
     """:raises TypeError: ``idempotent_view`` cannot protect these methods of ``view``."""
     if not callable(view):
         raise TypeError(f"idempotent_view protects views, and {view!r} is not callable.")
+    # method_decorator decorates a method anew for each request, and the validation takes longer than many views.
+    layers = [*layers_of(view)]
+    owner = next((class_of(layer) for layer in layers if isinstance(layer, MethodType)), None)
+    known = _validated.setdefault(owner, set()) if isinstance(owner, type) else set()
+    stack = (frozenset(methods), *(layer.__code__ if type(layer) is FunctionType else type(layer) for layer in layers))
+    if stack not in known:
+        _validate_layers(view, methods)
+        known.add(stack)
+
+
+_validated: WeakKeyDictionary[type, set[tuple[object, ...]]] = WeakKeyDictionary()
+"""For each view class, its methods with their decorators that have passed."""
+
+
+def _validate_layers(view: Any, methods: Collection[str]) -> None:
     for layer in reachable_from(view):
         cls = layer if isinstance(layer, type) else class_of(layer)
         if hasattr(cls, "authentication_classes"):

@@ -150,3 +150,16 @@ def test_a_guard_is_found_behind_a_dispatch_whose_decorator_has_changed_its_name
 
     with pytest.raises(TypeError, match="PermissionRequiredMixin checks access"):
         Pay.as_view()(rf.post("/"))
+
+
+def test_a_base_class_that_has_passed_does_not_vouch_for_its_subclass(rf):
+    @idempotent_view
+    class Base(View):
+        pass
+
+    class Pay(Base, PermissionRequiredMixin, View):
+        pass
+
+    assert Base.as_view()(rf.options("/")).status_code == 200
+    with pytest.raises(TypeError, match="PermissionRequiredMixin checks access"):
+        Pay.as_view()(rf.post("/"))

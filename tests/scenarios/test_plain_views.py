@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
+from functools import wraps
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
@@ -116,6 +117,49 @@ class TestAccess:
         assert_replays(site.send(), posted)
         assert_replays(site.send(method="PUT"), put)
         assert rows() == 3
+
+
+@pytest.mark.wide
+def test_what_a_decorator_keeps_may_change_and_is_searched_only_once():
+    hits: dict[str, int] = {}
+
+    class Address(str):
+        __slots__ = ()
+
+        def __hash__(self):
+            hits[f"address {len(hits)}"] = 1  # as a request in another thread does
+            return 0
+
+    def throttle(view):
+        return wraps(view)(lambda request: HttpResponse(status=429) if "blocked" in hits else view(request))
+
+    @idempotent_view
+    @method_decorator(throttle, name="dispatch")
+    class Things(View):
+        def get(self, request):
+            return HttpResponse(str(len(hits)))
+
+    hits[Address()] = 1
+    first, second = (Things.as_view()(RequestFactory().get("/")) for _ in range(2))
+    assert first.content == second.content
+
+
+@pytest.mark.wide
+def test_a_method_that_has_passed_does_not_vouch_for_another():
+    class Things(View):
+        @method_decorator(idempotent_view)
+        def get(self, request):
+            return HttpResponse()
+
+        @method_decorator(idempotent_view)
+        @method_decorator(login_required)
+        def post(self, request):
+            return HttpResponse()
+
+    assert Things.as_view()(RequestFactory().get("/")).status_code == 200
+    for _ in range(2):
+        with pytest.raises(TypeError, match="checks access"):
+            Things.as_view()(RequestFactory().post("/"))
 
 
 def test_code_around_an_asynchronous_view_sees_what_it_set_in_its_context(site):
