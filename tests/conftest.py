@@ -159,7 +159,7 @@ def own_leases() -> Iterator[None]:
     from django_idempotency.claims import renewal
 
     yield
-    for left in renewal._renewer._renewals.copy():
+    for left in renewal._renewer()._renewals.copy():
         left.stop()
 
 

@@ -6,7 +6,6 @@ A thread for each request would take 119 µs. To register a request with this on
 from __future__ import annotations
 
 import logging
-import os
 import threading
 import time
 from collections import defaultdict
@@ -18,6 +17,7 @@ from uuid import UUID
 from django.db import Error as DatabaseFailure
 
 from ..conf import current
+from ..core.processes import per_process
 from ..storage import leases
 from ..storage.connecting import background_connection, background_round
 from ..storage.errors import JUST_MOVING, sqlstate
@@ -58,7 +58,7 @@ class Renewal:
         self.due = time.monotonic() + (self.lease / 3 or self._pause)
 
     def stop(self) -> None:
-        _renewer.remove(self)
+        _renewer().remove(self)
 
 
 def _end_of_trust() -> float:
@@ -83,7 +83,7 @@ def start(alias: str, id: UUID, owner_token: UUID, lease: float, session: int | 
     transaction if the owner sends no statement for RENEWAL_CAP.
     """
     renewal = Renewal(alias, id, owner_token, lease, session)
-    _renewer.add(renewal)
+    _renewer().add(renewal)
     return renewal
 
 
@@ -185,11 +185,4 @@ def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
     return set().union(*(_still_owned(connection, [each]) for each in renewals))
 
 
-def _start_afresh() -> None:
-    # A forked process has no other threads, and the lock may have been held during the fork.
-    global _renewer  # noqa: PLW0603 - one for each process
-    _renewer = _Renewer()
-
-
-_renewer = _Renewer()
-os.register_at_fork(after_in_child=_start_afresh)
+_renewer = per_process(_Renewer)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import atexit
 import logging
-import os
 import sys
 import threading
 import time
@@ -23,6 +22,7 @@ from typing import Any
 from django.db import connections
 
 from ..conf import current
+from ..core.processes import per_process
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..signals import counted
 from ..storage.connecting import background_connection, background_round
@@ -113,7 +113,7 @@ class Tally:
 def count(sender: object, *, outcome: RequestOutcome, endpoint: str, **_: Any) -> None:  # noqa: ARG001 - the signal's
     # Tests create and drop tables, and another connection would block that.
     if current().COUNTS and not _within_test_environment():
-        _tally.add(endpoint, outcome.value)
+        _tally().add(endpoint, outcome.value)
 
 
 def _within_test_environment() -> bool:
@@ -127,23 +127,16 @@ def _write(lines: Mapping[Line, int]) -> None:
         history.add_counts(connection, lines)
 
 
-def _start_afresh() -> None:
-    # The parent writes what it has counted. Its thread and its locks do not work in a forked process.
-    global _tally  # noqa: PLW0603 - one for each process
-    _tally = Tally(_write)
-
-
 def flush() -> None:
     """Write the counts now, on the connection of this thread. A pooler may have no second one."""
-    _tally.flush(partial(history.add_counts, connections[current().DATABASES[0]]))
+    _tally().flush(partial(history.add_counts, connections[current().DATABASES[0]]))
 
 
 def close(**_: object) -> None:
     """Write the last counts, at the end of the process."""
-    _tally.close()
+    _tally().close()
 
 
-_tally = Tally(_write)
-os.register_at_fork(after_in_child=_start_afresh)
+_tally = per_process(partial(Tally, _write))
 atexit.register(close)
 counted.connect(count, dispatch_uid="django_idempotency.monitoring.counting")

@@ -15,6 +15,7 @@ from django.db.transaction import TransactionManagementError
 
 from ..core.contexts import contextmanager
 from ..core.errors import TransactionConflict
+from ..core.processes import per_process
 from .errors import has_no_room, keeps_session
 from .transactions import has_lost_session
 
@@ -124,6 +125,8 @@ def own_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
 PATIENCE = 1.0
 """Seconds that one piece of background work waits for another one."""
 
+_in_background = per_process(threading.Lock)
+
 
 @contextmanager
 def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
@@ -132,7 +135,7 @@ def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     There is one at a time, so that a process needs one connection more than it has threads. After ``PATIENCE`` a second
     one is opened, because leases must be renewed even while a write of counts hangs.
     """
-    turn = _in_background
+    turn = _in_background()
     has_turn = turn.acquire(timeout=PATIENCE)
     try:
         with own_connection(alias) as connection:
@@ -153,14 +156,3 @@ def background_round() -> Iterator[None]:
             connections.close_all()
     except Exception:  # noqa: BLE001 - The thread must go on. Its log may be what has failed.
         traceback.print_exc()
-
-
-def _start_afresh() -> None:
-    # Another thread of the parent process may hold the lock, which would then never be free in the child.
-    global _in_background  # noqa: PLW0603 - one for each process
-    _in_background = threading.Lock()
-
-
-_in_background = threading.Lock()
-
-os.register_at_fork(after_in_child=_start_afresh)

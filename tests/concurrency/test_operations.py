@@ -140,7 +140,7 @@ def test_the_lease_of_a_call_is_renewed_for_as_long_as_it_lasts(crowd):
         run_once(called, scope="crowd", key="k", parameters={})
     answer.set()
     assert running.result(20).status == 201
-    assert not _renewer._renewals, "nothing is renewed any more"
+    assert not _renewer()._renewals, "nothing is renewed any more"
 
 
 @pytest.mark.full
@@ -205,7 +205,7 @@ def test_the_lease_of_a_sweeper_is_renewed_while_it_asks_and_no_longer(crowd, se
     answer.set()
     (swept,) = sweeper.result(20)
     assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, "ConnectionError")
-    assert not _renewer._renewals
+    assert not _renewer()._renewals
 
 
 @pytest.mark.full
@@ -229,7 +229,7 @@ def test_no_renewal_is_left_behind_by_any_end(crowd, outside):
             run_once(called, scope="crowd", key=how, parameters={"how": how})
         except (ZeroDivisionError, OutcomeUnknown):
             assert how != "fine"
-        assert not _renewer._renewals, how
+        assert not _renewer()._renewals, how
 
 
 def test_a_phase_that_waits_for_its_lease_to_be_taken_commits_nothing(crowd):

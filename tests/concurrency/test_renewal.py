@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from datetime import timedelta
+from functools import cache
 from pathlib import Path
 from unittest.mock import Mock
 from urllib.parse import urlsplit, urlunsplit
@@ -92,7 +93,7 @@ def test_a_view_may_take_several_leases(longer_leases, slow, payer):
     made = slow.end()
     assert (made.status, made.replayed) == (201, False)
     assert (effects(slow.request), states()) == (1, ["sealed"])
-    assert not renewal._renewer._renewals
+    assert not renewal._renewer()._renewals
 
 
 @pytest.fixture
@@ -155,7 +156,7 @@ def test_a_key_that_could_not_be_released_is_free_soon(restarting, work):
     with pytest.raises((LookupError, OutcomeUnknown)):
         work(order=7)
     eventually(lambda: IdempotencyKey.objects.filter(lease_expires_at__lte=timezone.now()).exists(), "the lease ends")
-    eventually(lambda: not renewal._renewer._renewals, "the renewer lets go")
+    eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")
 
 
 def test_so_is_one_whose_commit_has_met_the_outage(committed, monkeypatch):
@@ -164,18 +165,18 @@ def test_so_is_one_whose_commit_has_met_the_outage(committed, monkeypatch):
     with pytest.raises(OutcomeUnknown):
         once(key="{order}", name="renewal.sealing", lease=timedelta(minutes=5))(lambda order: None)(order=7)
     eventually(lambda: IdempotencyKey.objects.filter(lease_expires_at__lte=timezone.now()).exists(), "the lease ends")
-    eventually(lambda: not renewal._renewer._renewals, "the renewer lets go")
+    eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")
 
 
 def test_a_key_is_not_free_while_another_system_may_be_at_work(restarting):
     with pytest.raises(OutcomeUnknown):
         fail_in_a_call(order=7)
-    assert not renewal._renewer._renewals
+    assert not renewal._renewer()._renewals
 
 
 def test_a_lease_that_was_lost_is_let_go(slow):
     IdempotencyKey.objects.update(owner_token=uuid4())
-    eventually(lambda: not renewal._renewer._renewals, "the renewer lets go")
+    eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")
     assert slow.end().problem == "lease-lost"
     assert effects(slow.request) == 0
 
@@ -213,10 +214,10 @@ def test_a_log_handler_that_fails_neither_ends_the_thread_nor_keeps_a_connection
 
 
 def test_where_no_thread_can_be_had_the_view_runs_all_the_same(payer, monkeypatch):
-    monkeypatch.setattr(renewal, "_renewer", renewal._Renewer())
+    monkeypatch.setattr(renewal, "_renewer", cache(renewal._Renewer))
     monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
     assert ask(payer.deposit(LEASED), token=payer.token).status == 201
-    assert renewal._renewer._thread is None, "the next one does not try again"
+    assert renewal._renewer()._thread is None, "the next one does not try again"
 
 
 def test_between_renewals_no_connection_is_held(slow):
@@ -234,7 +235,7 @@ def test_all_owners_share_one_thread(crowd, payer, pausing):
         answers = crowd.all_at_once([lambda request=request: ask(request, token=payer.token) for request in together])
         assert {answer.status for answer in answers} == {201}
         assert len(renewal_threads()) == 1
-    assert not renewal._renewer._renewals
+    assert not renewal._renewer()._renewals
 
 
 def test_nothing_is_renewed_after_the_seal_and_nothing_in_atomic_mode(crowd, payer, pausing):
@@ -242,7 +243,7 @@ def test_nothing_is_renewed_after_the_seal_and_nothing_in_atomic_mode(crowd, pay
         with pausing.armed("after_seal") as pause:
             answer = crowd.start(ask, payer.deposit(mode), token=payer.token)
             pause.wait()
-            assert not renewal._renewer._renewals, mode
+            assert not renewal._renewer()._renewals, mode
             pause.go()
             assert answer.result(30).status == 201
 
@@ -251,7 +252,7 @@ def test_a_row_that_somebody_holds_keeps_no_other_lease_from_being_renewed(slow,
     other = payer.deposit(LEASED)
     with pausing.armed("before_seal") as pause:
         answer = crowd.start(ask, other, token=payer.token)
-        eventually(lambda: len(renewal._renewer._renewals) == 2, "both are under renewal")
+        eventually(lambda: len(renewal._renewer()._renewals) == 2, "both are under renewal")
         with own_connection("default") as rival, transaction_on(rival), rival.cursor() as cursor:
             held = IdempotencyKey.objects.earliest("claimed_at").pk
             cursor.execute("SELECT id FROM idempotency_key WHERE id = %s FOR UPDATE", (str(held),))
@@ -321,6 +322,27 @@ assert os.waitpid(child, 0)[1] == 0
 
 def test_a_process_that_was_forked_off_renews_its_own_leases(committed):
     run(FORKING)
+
+
+FORKING_IN_C = """
+import ctypes, os
+import django
+django.setup()
+from django_idempotency.claims.renewal import _renewer
+from django_idempotency.monitoring.counting import _tally
+
+of_parent = _renewer(), _tally()
+child = ctypes.PyDLL(None).fork()
+if child == 0:
+    os._exit(_renewer() in of_parent or _tally() in of_parent)
+assert (_renewer(), _tally()) == of_parent
+assert os.waitpid(child, 0)[1] == 0
+"""
+
+
+@pytest.mark.wide
+def test_so_does_a_worker_of_uwsgi_which_forks_without_the_hooks_of_python(committed):
+    run(FORKING_IN_C)
 
 
 SQLITE = """

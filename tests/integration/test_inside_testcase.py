@@ -109,9 +109,9 @@ class InsideTestCase(TestCase):
             assert callbacks == []
 
     def test_no_lease_is_renewed_on_a_connection_that_could_not_see_the_claim(self):
-        before = set(renewal._renewer._renewals)
+        before = set(renewal._renewer()._renewals)
         execution = begin(IdempotencyMode.LEASED)
-        assert set(renewal._renewer._renewals) == before
+        assert set(renewal._renewer()._renewals) == before
         execution.abandon()
 
     def test_the_tests_own_transaction_is_as_before(self):

@@ -113,7 +113,7 @@ def test_a_lease_can_be_ended_where_it_cannot_be_renewed(lab):
     alias, claim = strict_session(lab, "repeatable read", "server"), new_claim()
     keys = Keys(lab.aliases[0])
     keys.own(claim)
-    renewal._renewer._renew(alias, [renewal.Renewal(alias, claim.id, claim.owner_token, lease=0)])
+    renewal._renewer()._renew(alias, [renewal.Renewal(alias, claim.id, claim.owner_token, lease=0)])
     assert keys.store.find(claim.id).lease_left <= 0
 
 
@@ -125,13 +125,13 @@ def test_a_renewal_never_costs_its_own_owner_the_seal(lab, request_on, caplog, l
     execution = request_on(alias, lease=timedelta(seconds=30))
     lab.do("SELECT count(*) FROM pg_class", alias=alias)  # the snapshot of the effect is taken
     before = Keys(lab.aliases[0]).store.find(record_id(SCOPE, "k")).lease_left
-    (each,) = (held for held in renewal._renewer._renewals if held.alias == alias)
+    (each,) = (held for held in renewal._renewer()._renewals if held.alias == alias)
     each.lease = 300.0
-    renewal._renewer._renew(alias, [each])
+    renewal._renewer()._renew(alias, [each])
     after = Keys(lab.aliases[0]).store.find(record_id(SCOPE, "k")).lease_left
     assert (after > before) is (level == "read committed")
     assert ("not renewed" in caplog.text) is (level != "read committed")
-    assert (each in renewal._renewer._renewals) is (level == "read committed"), "it is said once a request"
+    assert (each in renewal._renewer()._renewals) is (level == "read committed"), "it is said once a request"
     execution.finish(HandlerResult(201, lambda: CREATED))
     assert request_on(alias).response == CREATED
 

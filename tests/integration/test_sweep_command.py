@@ -149,7 +149,8 @@ class TestHowMuch:
 
     def test_the_sweep_is_counted_before_the_command_returns(self, monkeypatch):
         """The process of a job may end without atexit."""
-        monkeypatch.setattr(counting, "_tally", tally := counting.Tally(on_another_connection := Mock()))
+        tally = counting.Tally(on_another_connection := Mock())
+        monkeypatch.setattr(counting, "_tally", lambda: tally)
         tally.add("default", "sweep")
         sweep()
         tally.close()

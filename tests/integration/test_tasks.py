@@ -125,7 +125,7 @@ def test_a_message_is_kept_until_its_work_is_done_and_a_hanging_one_ends():
 def test_a_process_of_a_worker_writes_its_counts_before_it_ends(monkeypatch):
     """It may have had one task, a sweep, and ``status`` has to know that somebody sweeps."""
     tally = Mock()
-    monkeypatch.setattr(counting, "_tally", tally)
+    monkeypatch.setattr(counting, "_tally", lambda: tally)
     worker_process_shutdown.send(None, pid=1, exitcode=0)
     tally.close.assert_called_once_with()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import threading
+from functools import cache
 from unittest.mock import Mock
 
 import pytest
@@ -182,16 +183,16 @@ def test_the_end_writes_what_is_left_and_does_not_wait_for_ever(clock, paper, mo
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_process_begins_with_nothing_of_its_parent(monkeypatch):
     # As if another thread of the parent were just adding.
-    counting._tally._adding.acquire()
-    counting._tally._counts[(1, "a", "new")] = 7
+    counting._tally()._adding.acquire()
+    counting._tally()._counts[(1, "a", "new")] = 7
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
-        counting._tally.add("b", "new")
-        os.write(writer, repr(sorted(endpoint for _, endpoint, _ in counting._tally._counts)).encode())
+        counting._tally().add("b", "new")
+        os.write(writer, repr(sorted(endpoint for _, endpoint, _ in counting._tally()._counts)).encode())
         os._exit(0)
-    counting._tally._adding.release()
-    counting._tally._counts.clear()
+    counting._tally()._adding.release()
+    counting._tally()._counts.clear()
     os.close(writer)
     assert os.read(reader, 100) == b"['b']"
     os.close(reader)
@@ -201,20 +202,20 @@ def test_a_forked_process_begins_with_nothing_of_its_parent(monkeypatch):
 def test_tests_of_a_project_are_not_counted_in_a_database(caplog):
     caplog.set_level(logging.INFO)
     report(RequestOutcome.NEW, "a")
-    assert counting._tally._counts == {}
-    assert counting._tally._thread is None
+    assert counting._tally()._counts == {}
+    assert counting._tally()._thread is None
 
 
 def test_counting_can_be_switched_off(monkeypatch, settings):
     monkeypatch.setattr(counting, "_within_test_environment", lambda: False)
-    monkeypatch.setattr(counting, "_tally", Tally(lambda counts: None))
+    monkeypatch.setattr(counting, "_tally", cache(lambda: Tally(lambda counts: None)))
     settings.IDEMPOTENCY = {"COUNTS": False}
     report(RequestOutcome.NEW, "a")
-    assert counting._tally._counts == {}
+    assert counting._tally()._counts == {}
     settings.IDEMPOTENCY = {}
     report(RequestOutcome.NEW, "a")
-    assert list(counting._tally._counts.values()) == [1]
-    counting._tally._stop.set()
+    assert list(counting._tally()._counts.values()) == [1]
+    counting._tally()._stop.set()
 
 
 def test_the_thread_goes_on_after_a_log_handler_has_failed(clock, paper, monkeypatch):

@@ -1,0 +1,22 @@
+"""Objects that each process needs for itself: a forked one has no threads of its parent, and its locks may be held."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import TypeVar
+
+_T = TypeVar("_T")
+
+
+def per_process(make: Callable[[], _T]) -> Callable[[], _T]:
+    """Return a function that returns the object of the present process, and makes it if there is none."""
+    # By the id of the process, because uWSGI forks without Python's hooks. The hook helps if an id is used again.
+    made: dict[int, _T] = {}
+    os.register_at_fork(after_in_child=made.clear)
+
+    def get() -> _T:
+        process = os.getpid()
+        return made[process] if process in made else made.setdefault(process, make())
+
+    return get
