@@ -88,7 +88,7 @@ def routing() -> Iterator[CheckMessage]:
         return
     yield from listed(alias, "Keys")
     ours = set(apps.get_app_config("django_idempotency").get_models())
-    written = {written_to(model) for model in apps.get_models() if model not in ours}
+    written = {alias if follows_key(model) else written_to(model) for model in apps.get_models() if model not in ours}
     if written and written.isdisjoint({alias, None}):
         yield found(
             "E006",
@@ -108,15 +108,22 @@ def key_routers() -> Iterator[CheckMessage]:
                 )
 
 
+def follows_key(model: type[Model]) -> bool:
+    """Return ``True`` if a ``KeyRouter`` sends the rows of a model to the database of the key, ``False`` otherwise."""
+    try:
+        return any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
+    except LookupError:  # E013 reports it.
+        return False
+
+
 def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
     """Check that an ``IdempotentModelAdmin`` keeps its keys in the database whose rows it shows."""
-    with suppress(ImproperlyConfigured, LookupError):  # Other checks report these.
-        follows_key = any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
+    with suppress(ImproperlyConfigured):  # Another check reports it.
         of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
         # An admin that names its database may also save there by itself, without a router.
         are_apart = policy.using is None and None not in (of_keys, of_rows)
-        if of_keys != of_rows and (follows_key or are_apart):
-            harm = "change another row with the same id there" if follows_key else "commit them separately"
+        if of_keys != of_rows and (follows_key(model) or are_apart):
+            harm = "change another row with the same id there" if follows_key(model) else "commit them separately"
             yield found(
                 "E017",
                 f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "

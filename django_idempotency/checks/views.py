@@ -22,7 +22,7 @@ from ..http.inspection import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
 from .ids import found
-from .settings import listed
+from .settings import follows_key, listed
 from .terms import alias_of, drf_inspection, ninja_inspection, protections_of, resolved
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
@@ -138,7 +138,7 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
 def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
     for model in sorted(protection.models if protection.endpoints else (), key=str):
         written = written_to(model)
-        if written not in (alias, None):
+        if written not in (alias, None) and not follows_key(model):
             yield found(
                 "E006",
                 f"{dotted_path(model)} is written to {written!r}, and the keys of the view go to {alias!r}, so they do "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from inspect import getclosurevars
+from inspect import getclosurevars, unwrap
 from itertools import chain
 from types import FunctionType
 from typing import Any
@@ -61,8 +61,8 @@ class ViewInUse:
         protected = [[*filter(is_protected, stack)][-1] for stack in stacks]
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
-        outside += [layer for dispatch in _outer_dispatches(self) for layer in layers_of(dispatch)]
-        return find_transactions(chain(outside, *map(_listed_above_protection, protected)))
+        outside += chain(*map(layers_of, _outer_dispatches(self)), *map(_listed_above_protection, protected))
+        return find_transactions(outside, around=[self.view, *protected, *_outer_dispatches(self)])
 
 
 @dataclass(frozen=True)
@@ -132,9 +132,13 @@ def find_protections(view: ViewInUse) -> list[Protection]:
 
 
 def only_models(*values: Any) -> frozenset[type[Model]]:
-    """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything."""
+    """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything.
+
+    A model is left out if a queryset names its database by ``using()``: only the view knows where it writes then.
+    """
+    placed = {each.model for each in values if issubclass(type(each), QuerySet | Manager) and each._db}  # noqa: SLF001
     found = (each.model if issubclass(type(each), QuerySet | Manager) else each for each in values)
-    return frozenset(each for each in found if issubclass(type(each), ModelBase))
+    return frozenset(each for each in found if issubclass(type(each), ModelBase)) - placed
 
 
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
@@ -159,10 +163,14 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
     return methods
 
 
-def find_transactions(layers: Iterable[Any]) -> set[str]:
-    """Return the databases on which these layers of a view open a transaction."""
-    blocks = (layer for layer in layers if layer is transaction.atomic or isinstance(layer, transaction.Atomic))
-    return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks}
+def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
+    """Return the databases on which these layers of a view open a transaction around one of the given callables."""
+    ends = {id(unwrap(each)) for each in around}
+    # A decorator may also call a function that has a transaction of its own, as user_passes_test does with its test.
+    wrappers = ({*map(id, layers_of(layer))} for layer in layers if own_attribute(layer, "__wrapped__"))
+    aside = {*chain(*filter(ends.isdisjoint, wrappers))}
+    blocks = (each for each in layers if each is transaction.atomic or isinstance(each, transaction.Atomic))
+    return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks if id(block) not in aside}
 
 
 def has_unknown_decorator(handler: Any) -> bool:

@@ -36,7 +36,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
 def find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
     """Return for each protected operation the databases on which ``decorate_view`` puts ``atomic()`` around it."""
     protected = filter(_find_policy, find_operations(view.callback))
-    return {dotted_path(each.view_func): find_transactions(layers_of(each.run)) for each in protected}
+    return {dotted_path(each.view_func): find_transactions([*layers_of(each.run)], [each.run]) for each in protected}
 
 
 def find_handlers(view: ViewInUse) -> dict[str, str]:

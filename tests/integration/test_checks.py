@@ -16,7 +16,7 @@ from unittest.mock import Mock
 import pytest
 from django.contrib import admin
 from django.contrib.admin import AdminSite
-from django.contrib.auth.decorators import login_required
+from django.contrib.auth.decorators import login_required, user_passes_test
 from django.contrib.auth.models import Group
 from django.core.checks import Error, Warning as CheckWarning
 from django.core.exceptions import ImproperlyConfigured
@@ -625,6 +625,17 @@ class TestPolicies:
         by_scope = IdempotencyPolicy(using=lambda scope: "other")
         assert of_views(Accounts.as_view(idempotency_policy=by_scope)) == []
 
+    def test_rows_that_follow_the_key_or_name_their_database_commit_with_it(self, of_views, add_database, settings):
+        add_database()
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "USING": "other"}
+        usual, placed = (
+            type("Accounts", (IdempotencyMixin, CreateAPIView), {"queryset": rows}).as_view()
+            for rows in (Account.objects.all(), Account.objects.using("other"))
+        )
+        assert (ids(of_views(usual)), of_views(placed)) == ({"E006"}, [])
+        settings.DATABASE_ROUTERS = [KeyRouter("payments")]
+        assert (of_views(usual), ids(check_settings()) & {"E006"}) == ([], set())
+
 
 def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):
     class Once:
@@ -827,6 +838,12 @@ class TestAtomicBlocks:
             return idempotent_view(scope=by_header)(view)
 
         assert of_views(_with_listed(own_decorator, transaction.atomic)) == []
+
+    def test_in_a_function_that_a_decorator_calls_before_the_view(self, of_views):
+        guard = user_passes_test(transaction.atomic(lambda user: True))
+        view = guard(idempotent_view(scope=by_header)(_plain))
+        assert of_views(view, method_decorator(guard, "dispatch")(type("Guarded", (_Protected,), {})).as_view()) == []
+        assert ids(of_views(transaction.atomic(view))) == {"E022"}
 
     def test_on_another_database_than_that_of_its_keys(self, of_views, settings, add_database):
         add_database("reports")
