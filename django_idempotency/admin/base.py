@@ -108,9 +108,14 @@ def database_of(request: HttpRequest) -> str:
 def _may_see(request: Any, alias: str) -> bool:
     if choose := current().ADMIN_DATABASES:
         return alias in set(choose(request))
+    return not is_of_other_tenant(request, alias)
+
+
+def is_of_other_tenant(request: Any, alias: str) -> bool:
+    """Return ``True`` if a database has staff of its own, and this person is from another one, ``False`` otherwise."""
     user, model = request.user, get_user_model()
     # A copy of the user in another database proves nothing: a superuser can edit their own row until the two are equal.
-    return alias in (user._state.db, written_to(model, instance=user)) or not _has_staff(alias, model)
+    return alias not in (user._state.db, written_to(model, instance=user)) and _has_staff(alias, model)
 
 
 def _has_staff(alias: str, model: Any) -> bool:

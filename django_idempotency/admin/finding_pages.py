@@ -24,7 +24,7 @@ from ..recovery import finding
 from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
 from ..scopes import name_user
 from ..storage.transactions import time_limit
-from .base import KeyPages, databases_of, is_unreadable, require_checked
+from .base import KeyPages, databases_of, is_of_other_tenant, is_unreadable, require_checked
 from .story import tell_decisions
 
 _MOST_USERS = 20
@@ -90,7 +90,8 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     for alias in databases_of(request):
         try:
             with time_limit(require_checked(request, alias)):
-                found += _look_into(alias, key, callers)
+                # With another tenant, somebody else has the id of this user.
+                found += _look_into(alias, key, callers[:1] if is_of_other_tenant(request, alias) else callers)
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise

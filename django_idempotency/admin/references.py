@@ -21,7 +21,9 @@ from ..core.operations import registry
 from ..core.progress import StepKind
 from ..core.scope import endpoint_of
 from ..recovery.display import describe_request
+from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing
+from .base import is_of_other_tenant
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
 
@@ -50,6 +52,8 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
 
 
 def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference | None:
+    if is_of_other_tenant(request, key._state.db):  # There, somebody else has the same id.
+        return None
     kind, _colon, pk = unquote(key.scope.partition(" ")[0]).partition(":")
     with suppress(LookupError, ValueError):
         return _open_row(site, request, apps.get_model(kind), pk)
@@ -93,14 +97,15 @@ def _may_be_id(value: Any) -> bool:
 def _find_row(key: Any, site: AdminSite, request: HttpRequest, name: str, value: str) -> Reference | None:
     """Return the row that has this primary key. A number needs the name of its model too.
 
-    The request has written to the database of its key. In another one, the same number is another row.
+    The request has written to the database of its key. In another one, or in another schema, the same number is
+    another row.
     """
     definition = registry.get(key.operation or "")
     code = definition.function.__module__ if definition else endpoint_of(key.scope).partition(":")[0]
     app = apps.get_containing_app_config(code)
     for model in app.get_models() if app else ():
         meta = model._meta
-        is_named = re.sub(r"[ _]", "", name) == meta.model_name
+        is_named = re.sub(r"[ _]", "", name) == meta.model_name and not have_tenants_schemas()
         may_be_it = is_named or isinstance(meta.pk, UUIDField)
         databases = (router.db_for_read(model), router.db_for_write(model))  # The first one may be a replica.
         is_there = may_be_it and key._state.db in databases

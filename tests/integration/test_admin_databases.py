@@ -175,6 +175,30 @@ def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sql
     assert (without_staff, with_staff) == ([(200, True)] * 2, [(200, False)] * 2)
 
 
+def test_a_customer_of_another_tenant_is_not_taken_for_ours_with_the_same_id(superuser, sqlite_file, settings):
+    made = LaboratoryFile(sqlite_file)
+    theirs = made.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs), "ADMIN_DATABASES": lambda request: ("default", theirs)}
+    bob = User.objects.create_user("bob")
+    key = claim(using=theirs, scope=f"auth.user:{bob.pk} shop.views.pay:POST", key="order-7")
+
+    def is_bobs():
+        page = superuser.get(f"{LIST}{key.pk}/change/", {"db": theirs}).content.decode()
+        search = superuser.get(f"{LIST}find/", {"customer": "bob", "key": "order-7"})
+        return f"/auth/user/{bob.pk}/" in page, search.status_code == 302
+
+    without_staff = is_bobs()
+    with connections[theirs].schema_editor() as editor:
+        editor.create_model(User)
+    User.objects.using(theirs).bulk_create([User(username="another", is_staff=True)])
+    with_staff = is_bobs()
+    with connections[theirs].schema_editor() as editor:
+        editor.delete_model(User)
+    key.delete()
+    made.close()
+    assert (without_staff, with_staff) == ((True, True), (False, False))
+
+
 def test_a_key_that_a_subclass_hides_does_not_lead_in_a_circle(superuser, monkeypatch):
     key = decided_about(claim())
     monkeypatch.setattr(IdempotencyKeyAdmin, "get_queryset", lambda self, request: self.model.objects.none())

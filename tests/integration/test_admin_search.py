@@ -295,6 +295,13 @@ class TestStory:
             key = answered(alice, key=str(status), endpoint=endpoint, status=status, response_body=body)
             assert (link in support.get(page_of(key)).content.decode()) is (status == 201)
 
+    def test_nor_if_each_tenant_has_a_schema_with_its_own_numbers(self, support, alice, monkeypatch):
+        monkeypatch.setattr("django_idempotency.admin.references.have_tenants_schemas", lambda: True)
+        stranger = User.objects.create_user("stranger")
+        endpoint, body = "django.contrib.auth.views.Orders:user:POST", b'{"id": %d}' % stranger.pk
+        key = answered(alice, endpoint=endpoint, status=201, response_body=body)
+        assert f"/auth/user/{stranger.pk}/" not in support.get(page_of(key)).content.decode()
+
     def test_a_number_of_another_system_names_no_row(self, support):
         stranger = User.objects.create_user("stranger")
         link, scope = f'href="/admin/auth/user/{stranger.pk}/change/"', "everyone django.contrib.auth.tasks.join:RUN"
