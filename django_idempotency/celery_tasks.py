@@ -35,7 +35,7 @@ from .recovery import sweeping
 from .retention import coverage, pruning
 from .schedules import SOFT_SHARE
 from .storage import store_for
-from .storage.connecting import drop_if_broken
+from .storage.connecting import closed_again, drop_if_broken
 from .storage.schema import advise_if_missing
 from .storage.transactions import find_blocks
 
@@ -369,7 +369,8 @@ def _on_each(database: str | None, act: Callable[[str], _Result]) -> dict[str, _
     results, failed = {}, []
     for alias in known if database is None else (database,):
         try:
-            results[alias] = act(alias)
+            with closed_again(connections[alias]):
+                results[alias] = act(alias)
         except Exception as error:
             advice = advise_if_missing(error, alias)
             logger.exception("The task failed on %r.%s", alias, advice)

@@ -15,16 +15,7 @@ from django.core.signals import setting_changed
 
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
-from .core.policy import (
-    FIELD_VALIDATORS,
-    IdempotencyPolicy,
-    PolicyError,
-    ResolvedPolicy,
-    boolean,
-    duration,
-    function,
-    text,
-)
+from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
 from .core.states import IdempotencyMode
 
 
@@ -154,9 +145,9 @@ SETTINGS: dict[str, Setting] = {
     ),
     "ADMIN_DATABASES": Setting(
         None,
-        function,
-        "Callable from request to the aliases whose keys the admin shows to its user. None: the database of that user, "
-        "and those without staff.",
+        lambda name, value: value if callable(value) else _aliases(name, value),
+        "Aliases whose keys the admin shows, or a callable from request to them. None: the database of the account "
+        "that is logged in.",
     ),
     "COUNTS": Setting(True, boolean, "Count how often each outcome occurs, by minute, in the first of DATABASES."),
     "PROMETHEUS": Setting(False, boolean, 'Export metrics through prometheus-client (the extra "prometheus").'),

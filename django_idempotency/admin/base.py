@@ -61,61 +61,34 @@ class KeyPages(_ModelAdmin):
 def databases_of(request: Any) -> tuple[str, ...]:
     """Return the databases whose keys this person may see.
 
-    If each tenant has a database, it has its own superusers. So a database with other staff is left out, unless the
-    setting ADMIN_DATABASES decides.
+    By default, that is the one of their account: each other one may be that of a tenant with superusers of its own.
     """
-    if not hasattr(request, "idempotency_databases"):  # A page asks several times, and a server may be down.
-        request.idempotency_databases = {}
-        for alias in current().DATABASES:
-            try:
-                if _may_see(request, alias):
-                    request.idempotency_databases[alias] = None
-            except DatabaseFailure as error:
-                if not is_out_of_reach(error):
-                    raise
-                request.idempotency_databases[alias] = error
-    if not request.idempotency_databases:
-        raise PermissionDenied(
-            "This person may see the keys of no database. Unless IDEMPOTENCY['ADMIN_DATABASES'] decides, a database "
-            "with staff of its own is taken for that of another tenant."
-        )
-    return tuple(request.idempotency_databases)
+    allowed = current().ADMIN_DATABASES or _databases_of_account
+    named = set(allowed(request) if callable(allowed) else allowed)
+    if aliases := tuple(alias for alias in current().DATABASES if alias in named):
+        return aliases
+    raise PermissionDenied("This person may see the keys of no database. Set IDEMPOTENCY['ADMIN_DATABASES'].")
+
+
+def _databases_of_account(request: Any) -> tuple[str | None, ...]:
+    # The first one may be a replica.
+    return request.user._state.db, written_to(get_user_model(), instance=request.user)
 
 
 def sees_all_databases(request: HttpRequest) -> bool:
     return set(databases_of(request)) == set(current().DATABASES)
 
 
-def require_checked(request: Any, alias: str) -> str:
-    """Return one of ``databases_of``. If it did not answer there, raise that error: it may be another tenant's."""
-    if error := request.idempotency_databases[alias]:
-        raise error
-    return alias
-
-
-def database_asked_for(request: HttpRequest) -> str:
+def database_of(request: HttpRequest) -> str:
     """Return the database that the query string names, or the first one if this person sees no keys there."""
     aliases = databases_of(request)
     asked = request.GET.get("db")
     return asked if asked in aliases else aliases[0]
 
 
-def database_of(request: HttpRequest) -> str:
-    """Return the database that a page may read."""
-    return require_checked(request, database_asked_for(request))
-
-
-def _may_see(request: Any, alias: str) -> bool:
-    if choose := current().ADMIN_DATABASES:
-        return alias in set(choose(request))
-    return not is_of_other_tenant(request, alias)
-
-
-def is_of_other_tenant(request: Any, alias: str) -> bool:
+def is_of_other_tenant(request: HttpRequest, alias: str) -> bool:
     """Return ``True`` if a database has staff of its own, and this person is from another one, ``False`` otherwise."""
-    user, model = request.user, get_user_model()
-    # A copy of the user in another database proves nothing: a superuser can edit their own row until the two are equal.
-    return alias not in (user._state.db, written_to(model, instance=user)) and _has_staff(alias, model)
+    return alias not in _databases_of_account(request) and _has_staff(alias, get_user_model())
 
 
 def _has_staff(alias: str, model: Any) -> bool:

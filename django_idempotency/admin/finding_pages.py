@@ -9,7 +9,7 @@ from uuid import UUID
 
 from django.contrib.auth import get_permission_codename, get_user_model
 from django.core.exceptions import FieldDoesNotExist, PermissionDenied, ValidationError
-from django.db import Error as DatabaseFailure
+from django.db import Error as DatabaseFailure, connections
 from django.db.models import Q
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
@@ -23,8 +23,9 @@ from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
 from ..scopes import name_user
+from ..storage.connecting import closed_again
 from ..storage.transactions import time_limit
-from .base import KeyPages, databases_of, is_of_other_tenant, is_unreadable, require_checked
+from .base import KeyPages, databases_of, is_of_other_tenant, is_unreadable
 from .story import tell_decisions
 
 _MOST_USERS = 20
@@ -89,7 +90,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     found, unread = [], []
     for alias in databases_of(request):
         try:
-            with time_limit(require_checked(request, alias)):
+            with closed_again(connections[alias]), time_limit(alias):
                 # With another tenant, somebody else has the id of this user.
                 found += _look_into(alias, key, callers[:1] if is_of_other_tenant(request, alias) else callers)
         except DatabaseFailure as error:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
 from django.contrib.admin.views.main import ChangeList
+from django.core.checks import CheckMessage
 from django.core.paginator import Paginator
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.models import QuerySet
@@ -21,6 +22,7 @@ from django.urls import path
 from django.utils.functional import cached_property
 from django.utils.translation import gettext as _, pgettext_lazy
 
+from ..checks.settings import hidden_databases
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
@@ -28,7 +30,7 @@ from ..recovery.display import ON_SCREEN
 from ..storage.ages import claim_conditions, with_ages
 from ..storage.errors import error_class
 from ..storage.transactions import time_limit
-from .base import CLAIM_STATES, URL_PREFIX, database_asked_for, database_of, databases_of, is_unreadable
+from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS
 from .finding_pages import FindingPages
@@ -115,6 +117,9 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
     paginator = LimitedPaginator
     actions = None
 
+    def check(self, **kwargs: Any) -> list[CheckMessage]:
+        return [*super().check(**kwargs), *hidden_databases()]
+
     def get_urls(self) -> list[Any]:
         guard = self.admin_site.admin_view
         # No ATOMIC_REQUESTS: a sweep asks other systems, and the decision must commit before the page reports it.
@@ -148,7 +153,7 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
         return explained
 
     def _render_outage(self, request: HttpRequest, error: DatabaseFailure) -> HttpResponse:
-        alias = database_asked_for(request)
+        alias = database_of(request)
         context = {
             "title": _("No keys can be read on %s") % alias,
             "database": alias,

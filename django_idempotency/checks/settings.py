@@ -9,11 +9,11 @@ from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connections, router
+from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.models import Model
 from django.utils.module_loading import import_string
 
-from ..conf import current
+from ..conf import current, problems
 from ..core.policy import IdempotencyPolicy
 from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
@@ -131,6 +131,18 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
                 f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), or use Django's ModelAdmin.",
                 admin,
             )
+
+
+def hidden_databases() -> Iterator[CheckMessage]:
+    """Check that the project has said who may see keys outside the database of their account."""
+    if not problems() and current().ADMIN_DATABASES is None and set(current().DATABASES) != {DEFAULT_DB_ALIAS}:
+        yield found(
+            "W057",
+            "The admin shows a person only the keys in the database of their account. Stuck keys in another database "
+            "can go unnoticed.",
+            "Name the aliases that all staff may see in IDEMPOTENCY['ADMIN_DATABASES']. If each database has staff of "
+            "its own, silence this check.",
+        )
 
 
 def atomic_requests() -> Iterator[CheckMessage]:

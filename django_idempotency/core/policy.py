@@ -257,10 +257,10 @@ def _key(name: str, value: object) -> object:
             f"{name} must be a callable that returns the key of a request, not {value!r}. django_idempotency.keys has "
             f"from_header({value!r}) and from_body({value!r})."
         )
-    return function(name, value)
+    return _callable(name, value)
 
 
-def function(name: str, value: object) -> object:
+def _callable(name: str, value: object) -> object:
     if not callable(value):
         raise PolicyError(f"{name} must be a callable, not {value!r}.")
     return value
@@ -315,7 +315,7 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "methods": _http_methods,
     "mode": _mode,
     "key": _key,
-    "scope": function,
+    "scope": _callable,
     "fingerprint": _instance(FingerprintRules),
     "lease": duration(_SHORTEST_LEASE),
     "max_wait": duration(_SHORTEST_WAIT),

@@ -18,7 +18,7 @@ from django.utils import translation
 
 from ..conf import current
 from ..retention.intervals import Interval
-from ..storage.connecting import drop_if_broken
+from ..storage.connecting import closed_again, drop_if_broken
 from ..storage.errors import sqlstate
 from ..storage.schema import is_missing
 
@@ -121,7 +121,8 @@ def report_each(
     reports = [kind(alias) for alias in named]
     for report in reports:
         try:
-            fill(report)
+            with closed_again(connections[report.database]):
+                fill(report)
         except FAILURES as error:
             report.error = explain(error, forbidden=forbidden)
             drop_if_broken(connections[report.database])

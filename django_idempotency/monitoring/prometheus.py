@@ -17,7 +17,7 @@ from django.db import connections
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..signals import counted
-from ..storage.connecting import drop_if_broken
+from ..storage.connecting import closed_again, drop_if_broken
 from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
 from .gauges import Gauges, gauges
@@ -58,17 +58,14 @@ class GaugesOfDatabases(Collector):
         families = self.describe()
         for alias in current().DATABASES:
             connection = connections[alias]
-            was_closed = connection.connection is None
             try:
-                found = gauges(connection)
+                # Servers of metrics answer in threads of their own, whose connections nobody else closes.
+                with closed_again(connection):
+                    found = gauges(connection)
             except Exception as error:  # noqa: BLE001 - the other metrics are still useful
                 logger.warning("No gauges of %r: %s.%s", alias, error_class(error), advise_if_missing(error, alias))
                 drop_if_broken(connection)
                 continue
-            finally:
-                # Servers of metrics answer in threads of their own, whose connections nobody else closes.
-                if was_closed and connection.connection is not None:
-                    connection.close()
             for (name, value), family in zip(vars(found).items(), families, strict=True):
                 if value is not None or name == "oldest_in_flight_seconds":
                     family.add_metric([alias], value or 0)

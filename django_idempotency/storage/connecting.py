@@ -45,6 +45,17 @@ def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, and may lead to a former primary
 
 
+@contextmanager
+def closed_again(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Close a connection if this block has opened it. A server may have more databases than free connections."""
+    was_closed = connection.connection is None
+    try:
+        yield
+    finally:
+        if was_closed and connection.connection is not None:
+            connection.close()
+
+
 def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, connect: Callable[[], None]) -> None:
     """Connect, but not in a transaction: Django would lose its writes, and autocommit the rest, including the seal.
 

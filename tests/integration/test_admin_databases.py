@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from io import StringIO
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 from django.contrib.admin.models import CHANGE, LogEntry
 from django.contrib.auth.models import User
 from django.contrib.contenttypes.models import ContentType
+from django.core.management import call_command
 from django.db import connections
 from django.test import override_settings
 
+from django_idempotency import tasks
 from django_idempotency.admin.base import databases_of
 from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from tests.support.laboratory import LaboratoryFile
@@ -29,9 +31,13 @@ def superuser(any_alias, db, client):
     return client
 
 
+def all_shown(*aliases):
+    return {"DATABASES": aliases, "ADMIN_DATABASES": aliases}
+
+
 def test_a_server_that_is_down_is_named_and_the_way_to_the_others(superuser, lab, settings):
     down = lab.session(PORT="1")
-    settings.IDEMPOTENCY = {"DATABASES": ("default", down)}
+    settings.IDEMPOTENCY = all_shown("default", down)
     key = f"{LIST}{claim().pk}/"
     for page in (LIST, f"{LIST}dashboard/", f"{key}change/", f"{key}history/", f"{key}release/"):
         response = superuser.get(page, {"db": down})
@@ -43,7 +49,7 @@ def test_a_server_that_is_down_is_named_and_the_way_to_the_others(superuser, lab
 
 def test_a_dashboard_names_the_server_of_the_counts_if_only_that_is_down(superuser, lab, settings):
     down = lab.session(PORT="1")
-    settings.IDEMPOTENCY = {"DATABASES": (down, "default")}
+    settings.IDEMPOTENCY = all_shown(down, "default")
     response = superuser.get(f"{LIST}dashboard/", {"db": "default"})
     assert response.status_code == 200
     assert f"The counts are on the database {down}, which does not answer." in response.content.decode()
@@ -51,7 +57,7 @@ def test_a_dashboard_names_the_server_of_the_counts_if_only_that_is_down(superus
 
 @pytest.mark.full
 def test_a_server_that_was_never_migrated_is_named(superuser, lab, settings):
-    settings.IDEMPOTENCY = {"DATABASES": ("default", lab.session(NAME="postgres"))}
+    settings.IDEMPOTENCY = all_shown("default", lab.session(NAME="postgres"))
     assert superuser.get(LIST, {"db": lab.aliases[-1]}).status_code == 503
 
 
@@ -59,7 +65,7 @@ def test_a_server_that_was_never_migrated_is_named(superuser, lab, settings):
 def test_the_dashboard_does_not_wait_for_a_locked_table(superuser, lab, settings):
     """Those who reload it would take all connections."""
     alias, administrator = lab.session(), lab.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
+    settings.IDEMPOTENCY = all_shown("default", alias)
     lab.do("BEGIN", "LOCK TABLE idempotency_key", alias=administrator)
     response = superuser.get(f"{LIST}dashboard/", {"db": alias})
     lab.do("ROLLBACK", alias=administrator)
@@ -71,18 +77,10 @@ class EverythingOnDefault:
         return "default"
 
 
-def test_a_database_whose_users_could_not_be_looked_at_is_not_read(superuser, lab, settings):
-    """Its connection may only have been stale, and it may be another tenant's."""
-    alias = lab.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
-    lab.do(f"SELECT pg_terminate_backend({lab.ask('SELECT pg_backend_pid()', alias=alias)}, 5000)", alias=lab.session())
-    assert [superuser.get(LIST, {"db": alias}).status_code for _ in range(2)] == [503, 200]
-
-
 def test_a_router_need_not_know_where_a_key_is(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     settings.DATABASE_ROUTERS = [f"{__name__}.EverythingOnDefault"]
-    settings.IDEMPOTENCY = {"DATABASES": ("default", made.session())}
+    settings.IDEMPOTENCY = all_shown("default", made.session())
     key = claim(using=made.aliases[0])
     assert superuser.get(f"{LIST}{key.pk}/change/", {"db": made.aliases[0]}).status_code == 200
     key.delete()
@@ -97,36 +95,19 @@ class UsersAreWrittenTo:
         return self.alias if model is User else None
 
 
-def test_a_database_with_superusers_of_its_own_is_that_of_another_tenant(superuser, sqlite_file, settings):
-    made = LaboratoryFile(sqlite_file)
-    theirs = made.session()
+def test_a_person_sees_only_the_database_of_their_account(superuser, lab, settings):
+    """Another one may be that of a tenant. It is not asked: a server may have more tenants than free connections."""
+    theirs = lab.session()
     settings.IDEMPOTENCY = {"DATABASES": (theirs, "default")}
 
-    def shown(page=LIST):
-        return superuser.get(page, {"db": theirs}).context["cl"].queryset.db
+    def shown():
+        return superuser.get(LIST, {"db": theirs}).context["cl"].queryset.db
 
-    assert shown() == theirs, "nobody else is there"
-    with connections[theirs].schema_editor() as editor:
-        editor.create_model(User)
-    # As in each new database of a tenant: the same id and the same name.
-    me = User.objects.using("default").get()
-    User.objects.using(theirs).bulk_create([User(pk=me.pk, username=me.username, password="another")])
-    assert shown() == theirs, "customers may be copied there"
-    User.objects.using(theirs).update(is_staff=True)
-    assert shown() == "default"
-    with override_settings(DATABASE_ROUTERS=[Mock(["allow_migrate"], allow_migrate=lambda *_, **__: False)]):
-        assert shown() == "default", "the router of tenants may migrate only the present one"
-    User.objects.using(theirs).update(password=me.password, is_superuser=True)
-    assert shown() == "default", "under single sign-on, all passwords are empty, and a superuser can choose a name"
+    assert (shown(), connections[theirs].connection) == ("default", None)
     with override_settings(DATABASE_ROUTERS=[UsersAreWrittenTo(theirs)]):
         assert shown() == theirs, "the user was read from a replica of it"
-    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs), "ADMIN_DATABASES": lambda request: [theirs]}
-    assert shown() == superuser.get(LIST, {"db": "default"}).context["cl"].queryset.db == theirs
     settings.IDEMPOTENCY = {"DATABASES": (theirs,)}
     assert superuser.get(LIST).status_code == 403
-    with connections[theirs].schema_editor() as editor:
-        editor.delete_model(User)
-    made.close()
 
 
 def test_without_a_router_the_default_database_is_not_that_of_each_user(superuser, lab, settings, rf):
@@ -155,7 +136,7 @@ def decided_about(key):
 def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     theirs = made.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs)}
+    settings.IDEMPOTENCY = all_shown("default", theirs)
     key = decided_about(claim(using=theirs))
 
     def shown():
@@ -163,22 +144,18 @@ def test_decisions_about_the_keys_of_another_tenant_are_not_shown(superuser, sql
         responses = [superuser.get(page, follow=True) for page in pages]
         return [(each.status_code, b"The bank" in each.content) for each in responses]
 
-    without_staff = shown()
-    with connections[theirs].schema_editor() as editor:
-        editor.create_model(User)
-    User.objects.using(theirs).bulk_create([User(username="another", is_staff=True)])
-    with_staff = shown()
-    with connections[theirs].schema_editor() as editor:
-        editor.delete_model(User)
+    with_all = shown()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs)}
+    with_own = shown()
     key.delete()
     made.close()
-    assert (without_staff, with_staff) == ([(200, True)] * 2, [(200, False)] * 2)
+    assert (with_all, with_own) == ([(200, True)] * 2, [(200, False)] * 2)
 
 
 def test_a_customer_of_another_tenant_is_not_taken_for_ours_with_the_same_id(superuser, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
     theirs = made.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", theirs), "ADMIN_DATABASES": lambda request: ("default", theirs)}
+    settings.IDEMPOTENCY = all_shown("default", theirs)
     bob = User.objects.create_user("bob")
     key = claim(using=theirs, scope=f"auth.user:{bob.pk} shop.views.pay:POST", key="order-7")
 
@@ -203,3 +180,15 @@ def test_a_key_that_a_subclass_hides_does_not_lead_in_a_circle(superuser, monkey
     key = decided_about(claim())
     monkeypatch.setattr(IdempotencyKeyAdmin, "get_queryset", lambda self, request: self.model.objects.none())
     assert superuser.get(f"{LIST}{key.pk}/change/", follow=True).redirect_chain == [("/admin/", 302)]
+
+
+def test_a_search_and_a_command_hold_one_database_at_a_time(superuser, lab, settings):
+    theirs = lab.session()
+    settings.IDEMPOTENCY = all_shown("default", theirs)
+    for act in (
+        lambda: superuser.get(f"{LIST}find/", {"key": "order-7"}),
+        lambda: call_command("idempotency", "sweep", "--database", theirs, stdout=StringIO()),
+        lambda: tasks.sweep(theirs),
+    ):
+        act()
+        assert connections[theirs].connection is None

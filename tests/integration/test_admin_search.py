@@ -145,7 +145,7 @@ class TestSearch:
 
     def test_a_database_that_is_down_is_no_missing_record(self, support, alice, lab, settings):
         key = answered(alice)
-        settings.IDEMPOTENCY = {"DATABASES": ("default", lab.session(PORT="1"))}
+        settings.IDEMPOTENCY = dict.fromkeys(("DATABASES", "ADMIN_DATABASES"), ("default", lab.session(PORT="1")))
         assert find(support, KEY, "alice")["Location"] == page_of(key)
         assert "Nobody knows at the moment" in text(find(support, "other", "alice"))
 

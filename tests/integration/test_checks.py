@@ -57,6 +57,7 @@ from django_idempotency.checks.health import HEALTH
 from django_idempotency.conf import current
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
@@ -635,6 +636,19 @@ class TestPolicies:
         assert (ids(of_views(usual)), of_views(placed)) == ({"E006"}, [])
         settings.DATABASE_ROUTERS = [KeyRouter("payments")]
         assert (of_views(usual), ids(check_settings()) & {"E006"}) == ([], set())
+
+
+def test_the_admin_asks_who_may_see_the_keys_of_other_databases(add_database, settings):
+    add_database()
+    check = admin.site.get_model_admin(IdempotencyKey).check
+    assert check() == []
+    settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
+    assert ids(check()) == {"W057"}
+    recipe = run_recipe("several-servers.md", '["ADMIN_DATABASES"]', IDEMPOTENCY={**settings.IDEMPOTENCY})
+    settings.IDEMPOTENCY = recipe.IDEMPOTENCY
+    assert check() == []
+    settings.IDEMPOTENCY = {"ADMIN_DATABASES": "default"}
+    assert (check(), ids(check_settings())) == ([], {"E001"})
 
 
 def test_a_protected_dispatch_that_comes_after_that_of_django(of_views):

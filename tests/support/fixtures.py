@@ -66,7 +66,7 @@ def any_alias(monkeypatch):
 def two_aliases(settings, monkeypatch):
     """A second alias of the same database; what was asked of it is told by its connection."""
     monkeypatch.setitem(settings.DATABASES, "other", connections["default"].settings_dict)
-    settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "ADMIN_DATABASES": lambda request: ("default", "other")}
+    settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "ADMIN_DATABASES": ("default", "other")}
     connections["other"] = connections["default"]
     yield
     del connections["other"]
