@@ -38,6 +38,9 @@ _STATES = {
 }
 """The numbers of MariaDB's errors, and the SQLSTATE that PostgreSQL gives the same error."""
 
+_NOT_SENT = ("number of parameters must be", "another command is already in progress")
+"""Why libpq refuses to send a statement, such as after a time limit. Like a lost session, that has no SQLSTATE."""
+
 
 def sqlstate(error: BaseException) -> str | None:
     """Return the SQLSTATE of a database error, or ``None`` if it has none."""
@@ -48,8 +51,8 @@ def sqlstate(error: BaseException) -> str | None:
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
     original = cause or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
-    if state is None and "number of parameters must be" in f"{original}":
-        return "54000"  # libpq has refused to send the statement. Like a lost session, that has no SQLSTATE.
+    if state is None and any(words in f"{original}" for words in _NOT_SENT):
+        return "55000"
     return "08006" if state in ("XX000", "57000") and _ends_session(original) else state
 
 

@@ -411,6 +411,10 @@ def test_a_statement_that_the_driver_refuses_to_send_is_no_outage(shared_lab):
     with pytest.raises(Error, match="number of parameters") as failed, connections[alias].cursor() as cursor:
         cursor.execute(f"SELECT 1 IN ({', '.join(['%s'] * 2**16)})", [1] * 2**16)
     assert transient_cause(failed.value) is None
+    connections[alias].connection.pgconn.send_query(b"SELECT 1")  # as if a task's time limit had come during it
+    with pytest.raises(Error, match="already in progress") as failed:
+        shared_lab.do("SELECT 2", alias=alias)
+    assert transient_cause(failed.value) is None
 
 
 # --- connections of our own ---
