@@ -207,7 +207,10 @@ def _is_access_token(row: Model) -> bool:
 
 def _is_new_each_time(row: Any) -> bool:
     """Return ``True`` if the row, and perhaps its primary key, was made for this request, ``False`` otherwise."""
-    return row._state.adding and (row._meta.pk.has_default() or hasattr(row.pk, "resolve_expression"))  # noqa: SLF001
+    return row._state.adding and any(  # noqa: SLF001
+        field.has_default() or hasattr(getattr(row, field.attname), "resolve_expression")
+        for field in row._meta.pk_fields  # noqa: SLF001
+    )
 
 
 def _identify(row: Model) -> tuple[str, str]:

@@ -43,6 +43,17 @@ with isolate_apps("tests"):
         def __str__(self):
             return "a member"
 
+    class Seat(models.Model):
+        pk = models.CompositePrimaryKey("tenant", "id")
+        tenant = models.IntegerField()
+        id = models.UUIDField(default=uuid4)
+
+        class Meta:
+            app_label = "tests"
+
+        def __str__(self):
+            return "a seat"
+
     class ApiKey(models.Model):
         id = models.CharField(max_length=40, primary_key=True)
         user = models.ForeignKey(User, models.CASCADE, related_name="+")
@@ -230,3 +241,8 @@ def test_nor_do_they_see_more_of_what_follows_a_user():
 def test_an_api_key_with_a_method_get_is_no_session():
     user = SimpleNamespace(pk=5, is_authenticated=True)
     assert by_credential(SimpleNamespace(user=user, auth=SimpleNamespace(get=print))) is None
+
+
+def test_a_user_whose_id_is_partly_made_for_the_request_has_no_name():
+    assert scopes.name_user(Seat(tenant=1)) is None
+    assert scopes.name_user(Seat.from_db("default", ["tenant", "id"], [1, uuid4()])) is not None
