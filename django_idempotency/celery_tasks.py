@@ -14,7 +14,7 @@ from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
-from inspect import isfunction, signature
+from inspect import isfunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task, shared_task
@@ -28,6 +28,7 @@ from kombu.exceptions import EncodeError
 from .claims.claim import find_current_claim
 from .claims.claiming import outage_reported
 from .conf import current
+from .core.arguments import signature_of
 from .core.errors import IdempotencyError
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
@@ -92,7 +93,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         run = task.run
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
         task.run = wraps(run)(lambda *args, **kwargs: _unwrap(task._attempt(partial(run, *args, **kwargs))))
-        task.run.__signature__ = signature(run)  # That of the function has "self", even if it is bound.
+        task.run.__signature__ = signature_of(run)  # That of the function has "self", even if it is bound.
         task.apply_async = task._send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
         return task
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import wraps
 from importlib.machinery import ModuleSpec
-from inspect import BoundArguments, Signature, isasyncgenfunction, isgeneratorfunction, signature, unwrap
+from inspect import BoundArguments, Signature, isasyncgenfunction, isgeneratorfunction, unwrap
 from types import FunctionType
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
@@ -19,7 +19,7 @@ from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .claims.transactions import RequestTransactions
 from .conf import current
-from .core.arguments import build_reader, by_name, require_parameter, task_of
+from .core.arguments import build_reader, by_name, require_parameter, signature_of, task_of
 from .core.documents import as_document
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
@@ -162,7 +162,7 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
         hit_failpoint("after_effect")
         return Answer(200, as_document(result, f"the result of {path}", in_order=False))
 
-    return _Work(path, signature(function), policy, act, result_of)
+    return _Work(path, signature_of(function), policy, act, result_of)
 
 
 def _read_operation(operation: Operation, fields: dict[str, Any]) -> _Work:
@@ -172,7 +172,7 @@ def _read_operation(operation: Operation, fields: dict[str, Any]) -> _Work:
             f"@once: set {', '.join(sorted(fields))} on the operation instead, because a sweeper that finishes it does "
             f"not know @once: @operation({definition.name!r}, ...)."
         )
-    _, *parameters = signature(definition.function).parameters.values()
+    _, *parameters = signature_of(definition.function).parameters.values()
 
     def act(bound: BoundArguments) -> Answer:
         return operation(**by_name(bound))

@@ -14,6 +14,7 @@ from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
+from django.utils.module_loading import autodiscover_modules
 
 from ..conf import current
 from ..core.contexts import contextmanager
@@ -295,6 +296,8 @@ def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> No
     """
     if record.progress is None:
         return
+    if record.progress.operation not in registry:  # The view may import it only when it runs.
+        autodiscover_modules("operations")
     definition = registry.get(record.progress.operation)
     open_call = record.progress.open_call
     if policy.mode is not IdempotencyMode.PHASED or definition is None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import deepcopy
-from inspect import signature
 from typing import Any
 
 from ..claims.phased import PhasedClaim
+from ..core.arguments import find_misfit
 from ..core.documents import as_document
 from ..core.errors import NeedsReview
 from ..core.operations import Definition
@@ -43,13 +43,14 @@ def run(
     op = Op(claim, definition, progress, compensating)
     # A copy: if the function changes its parameters, that must not be recorded with its steps.
     given = deepcopy(dict(progress.parameters))
-    if claim.progress is not None:
-        try:
-            signature(function).bind(op, **given)
-        except TypeError as error:
-            raise OperationChanged(f"What was recorded does not fit {definition.name!r} any more: {error}.") from error
+    is_resumed = claim.progress is not None
     try:
         answer = function(op, **given)
+    except TypeError as error:
+        # Not before the call: a decorator may take or add an argument, which the signature does not show.
+        if is_resumed and (misfit := find_misfit(function, op, **given)):
+            raise OperationChanged(f"What was recorded does not fit {definition.name!r} any more: {misfit}.") from error
+        raise
     except Declined as declined:
         if claim.progress is None or claim.sealed is not None:
             raise

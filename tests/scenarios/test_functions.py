@@ -446,3 +446,11 @@ class TestWithinATransaction:
         site.add(function(lambda call: Reply(201, invoices.atomic(7)), {"mode": mode}))
         assert site.send("a").json() == site.send("b").json()
         assert (invoices.written(7), records("sealed")) == (1, 3)
+
+
+@pytest.mark.wide
+@pytest.mark.skipif("sys.version_info < (3, 14)", reason="annotations are lazy from Python 3.14 on")
+def test_an_annotation_may_name_what_only_a_type_checker_imports():
+    names = {"__name__": __name__}
+    exec(compile("def bill(order: Order): return order", __file__, "exec", dont_inherit=True), names)
+    assert once(key="{order}")(names["bill"])(7) == 7

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from datetime import date, timedelta
+from functools import wraps
 from unittest.mock import patch
 
 import pytest
@@ -18,6 +19,7 @@ from rest_framework.response import Response
 from rest_framework.views import exception_handler
 
 from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode
+from django_idempotency.claims import claiming
 from django_idempotency.claims.claim import current_claim
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.core.operations import registry
@@ -389,6 +391,36 @@ def test_a_retry_continues_at_once_if_no_other_system_may_be_at_work(site):
     assert (problem(response), response.headers["Retry-After"]) == ("outcome-unknown", "1")
     assert site.send().status_code == 201
     assert rows() == 2
+
+
+def fails_once(fails):
+    def pay(op, **_):
+        op.phase("first", lambda: None)
+        if fails:
+            raise fails.pop()
+        return op.finish(dict)
+
+    return pay
+
+
+@pytest.mark.wide
+def test_an_operation_whose_decorator_takes_an_argument_is_resumed(site):
+    pay = fails_once([ValueError()])
+    in_tenant = wraps(lambda op: None)(lambda op, tenant: pay(op))
+    called = operation(f"scenarios.fail.{next(_numbers)}")(in_tenant)
+    put_up(site, viewset, lambda call: Reply(called(tenant="acme").status))
+    assert [site.send().status_code for _ in range(2)] == [503, 201]
+
+
+@pytest.mark.wide
+def test_a_fresh_worker_imports_the_operation_that_it_must_resume(site, monkeypatch):
+    name = f"scenarios.fail.{next(_numbers)}"
+    called = operation(name)(fails_once([ValueError()]))
+    put_up(site, viewset, lambda call: Reply(called().status))
+    assert site.send().status_code == 503
+    modules = {"operations": {name: registry.pop(name)}}
+    monkeypatch.setattr(claiming, "autodiscover_modules", lambda module: registry.update(modules[module]))
+    assert site.send().status_code == 201
 
 
 # --- nothing has begun ---
