@@ -200,7 +200,7 @@ def require_whole(connection: BaseDatabaseWrapper) -> None:
 def finding_savepoint(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Release a savepoint in this block.
 
-    :raises BrokenTransaction: MariaDB does not find it, because it has rolled the transaction back.
+    :raises BrokenTransaction: MariaDB does not find it, because the transaction has ended.
     """
     try:
         yield
@@ -208,8 +208,8 @@ def finding_savepoint(connection: BaseDatabaseWrapper) -> Iterator[None]:
         if error.args[:1] != (_NO_SAVEPOINT,):
             raise
         logger.exception(
-            "The transaction on %r was rolled back by the database, and the code in it went on. Look for code that "
-            "catches the error of a deadlock.",
+            "The transaction on %r has ended, and the code in it went on. Look for code that catches the error of a "
+            "deadlock, or for a statement such as TRUNCATE, which has committed all writes before it.",
             connection.alias,
         )
         raise BrokenTransaction from error
