@@ -22,7 +22,7 @@ from ..core.errors import (
 )
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
-from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
+from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
 from ..retention import coverage
 from ..signals import report
@@ -305,6 +305,8 @@ class Claim:
         except DatabaseFailure:
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
+            if self.policy.mode is IdempotencyMode.ATOMIC and isinstance(error, Exception) and is_rolled_back(error):
+                return None  # The rollback has brought back the expired record that this claim had replaced.
             logger.warning("%s was taken over while this attempt ran.", self.row.id)
             raise LeaseLost from error
         return record

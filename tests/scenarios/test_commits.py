@@ -6,11 +6,13 @@ import contextlib
 
 import psycopg
 import pytest
-from django.db import DatabaseError, OperationalError, connection, connections, transaction
+from django.db import DatabaseError, IntegrityError, OperationalError, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import StreamingHttpResponse
+from django.utils import timezone
 
 from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import postgres
 from example_project.payments.models import Transfer
 from tests.support.waiting import eventually
@@ -156,6 +158,17 @@ class TestRefusals:
             site.send()
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
+
+    @pytest.mark.wide
+    def test_also_under_a_key_whose_record_has_expired(self, site):
+        def handle(call):
+            Transfer.objects.create(kind=Transfer.Kind.DEPOSIT, charge_id="00000000-0000-0000-0000-000000000000")
+            return Reply(201, {"done": True})
+
+        site.add(viewset(Handling(answers(), handle), {}))
+        site.send()
+        IdempotencyKey.objects.update(expires_at=timezone.now())
+        assert site.send().exc_info[0] is IntegrityError
 
     def test_a_trigger_that_raises(self, case, site, refusing_trigger, mode):
         for code in ("P0001", "22012", "23514", "40001", "40P01", "55P03", "57014"):
