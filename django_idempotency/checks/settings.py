@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from django.apps import apps
 from django.conf import settings as django_settings
+from django.contrib.auth import get_user_model
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, router
@@ -110,10 +111,13 @@ def key_routers() -> Iterator[CheckMessage]:
 
 def follows_key(model: type[Model]) -> bool:
     """Return ``True`` if a ``KeyRouter`` sends the rows of a model to the database of the key, ``False`` otherwise."""
-    try:
-        return any(isinstance(each, KeyRouter) and model in each.models for each in router.routers)
-    except LookupError:  # E013 reports it.
-        return False
+    with suppress(Exception):  # E013 reports a wrong label, and a router of the project may need a tenant.
+        for each in router.routers:
+            if isinstance(each, KeyRouter) and model in each.models:
+                return True
+            if hasattr(each, "db_for_write") and each.db_for_write(model):
+                break  # Django asks no further router.
+    return False
 
 
 def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
@@ -135,7 +139,8 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
 
 def hidden_databases() -> Iterator[CheckMessage]:
     """Check that the project has said who may see keys outside the database of their account."""
-    if not problems() and current().ADMIN_DATABASES is None and set(current().DATABASES) != {DEFAULT_DB_ALIAS}:
+    of_accounts = written_to(get_user_model()) or DEFAULT_DB_ALIAS
+    if not problems() and current().ADMIN_DATABASES is None and set(current().DATABASES) != {of_accounts}:
         yield found(
             "W057",
             "The admin shows a person only the keys in the database of their account. Stuck keys in another database "

@@ -136,7 +136,9 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
 
 
 def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
-    for model in sorted(protection.models if protection.endpoints else (), key=str):
+    # If a queryset names the database of the keys, the view may write there by itself.
+    models = {model for model, _ in protection.models if (model, alias) not in protection.models}
+    for model in sorted(models if protection.endpoints else (), key=str):
         written = written_to(model)
         if written not in (alias, None) and not follows_key(model):
             yield found(

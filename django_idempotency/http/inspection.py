@@ -76,7 +76,7 @@ class Protection:
     :param anonymous: why callers can be anonymous, if that is certain.
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param skipped_guard: the module of a decorator of its handler that is known to check access.
-    :param models: the models that the view names.
+    :param models: the models that the view names, as ``only_models`` returns them.
     :param meant_for: the methods of the handlers that it was declared for. Empty if other views may inherit it too.
     """
 
@@ -131,14 +131,13 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     ]
 
 
-def only_models(*values: Any) -> frozenset[type[Model]]:
+def only_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]:
     """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything.
 
-    A model is left out if a queryset names its database by ``using()``: only the view knows where it writes then.
+    Each comes with the database that ``using()`` has named, or None.
     """
-    placed = {each.model for each in values if issubclass(type(each), QuerySet | Manager) and each._db}  # noqa: SLF001
-    found = (each.model if issubclass(type(each), QuerySet | Manager) else each for each in values)
-    return frozenset(each for each in found if issubclass(type(each), ModelBase)) - placed
+    found = ((each.model, each._db) if issubclass(type(each), QuerySet | Manager) else (each, None) for each in values)  # noqa: SLF001
+    return frozenset(pair for pair in found if issubclass(type(pair[0]), ModelBase))
 
 
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
@@ -167,7 +166,10 @@ def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
     """Return the databases on which these layers of a view open a transaction around one of the given callables."""
     ends = {id(unwrap(each)) for each in around}
     # A decorator may also call a function that has a transaction of its own, as user_passes_test does with its test.
-    wrappers = ({*map(id, layers_of(layer))} for layer in layers if own_attribute(layer, "__wrapped__"))
+    others = (
+        each for each in layers if own_attribute(each, "__wrapped__") and not dotted_path(each).endswith(".dispatch")
+    )
+    wrappers = ({*map(id, layers_of(each))} for each in others)
     aside = {*chain(*filter(ends.isdisjoint, wrappers))}
     blocks = (each for each in layers if each is transaction.atomic or isinstance(each, transaction.Atomic))
     return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks if id(block) not in aside}

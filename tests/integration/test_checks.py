@@ -636,12 +636,20 @@ class TestPolicies:
         assert (ids(of_views(usual)), of_views(placed)) == ({"E006"}, [])
         settings.DATABASE_ROUTERS = [KeyRouter("payments")]
         assert (of_views(usual), ids(check_settings()) & {"E006"}) == ([], set())
+        settings.DATABASE_ROUTERS = [RouteTo("default", keys=False, effects=True), KeyRouter("payments")]
+        assert ids(of_views(usual)) == {"E006"}, "the KeyRouter is never asked"
+        settings.DATABASE_ROUTERS = []
+        usual.cls.queryset = Account.objects.using("default")
+        assert ids(of_views(usual)) == {"E006"}, "it names another database"
 
 
 def test_the_admin_asks_who_may_see_the_keys_of_other_databases(add_database, settings):
     add_database()
     check = admin.site.get_model_admin(IdempotencyKey).check
     assert check() == []
+    settings.DATABASE_ROUTERS = [RouteTo("other", keys=False, effects=True)]
+    assert ids(check()) == {"W057"}, "the users are elsewhere"
+    settings.DATABASE_ROUTERS = []
     settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
     assert ids(check()) == {"W057"}
     recipe = run_recipe("several-servers.md", '["ADMIN_DATABASES"]', IDEMPOTENCY={**settings.IDEMPOTENCY})
@@ -815,6 +823,7 @@ class TestAtomicBlocks:
             type("OnHandler", (View,), {"post": transaction.atomic(AroundHandler.post)}).as_view(),
             _with_listed(transaction.atomic, idempotent_view(scope=lambda _: "ann")),
             Revised.as_view(),
+            type("Timed", (_Protected,), {"dispatch": bare(Overriding.dispatch)}).as_view(),
             *map(transaction.atomic, (_Protected.as_view(), function)),
         ]
 
