@@ -305,7 +305,7 @@ class Claim:
         except DatabaseFailure:
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
-            if self.policy.mode is IdempotencyMode.ATOMIC and isinstance(error, Exception) and is_rolled_back(error):
+            if self.policy.mode is IdempotencyMode.ATOMIC and isinstance(error, IntegrityError):
                 return None  # The rollback has brought back the expired record that this claim had replaced.
             logger.warning("%s was taken over while this attempt ran.", self.row.id)
             raise LeaseLost from error
