@@ -305,8 +305,10 @@ class Claim:
         except DatabaseFailure:
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
-            if self.policy.mode is IdempotencyMode.ATOMIC and isinstance(error, IntegrityError):
-                return None  # The rollback has brought back the expired record that this claim had replaced.
+            is_refused = is_rolled_back(error) and transient_cause(error) is None  # by a constraint or a trigger
+            if is_refused and self.policy.mode is IdempotencyMode.ATOMIC:
+                # Nobody has seen this claim, so nobody has taken it over. Its rollback brings an expired record back.
+                return None
             logger.warning("%s was taken over while this attempt ran.", self.row.id)
             raise LeaseLost from error
         return record
@@ -332,7 +334,7 @@ def shield_coroutines() -> None:
     SyncToAsync.threadlocal.task_context = None
 
 
-def is_rolled_back(error: Exception) -> bool:
+def is_rolled_back(error: BaseException) -> bool:
     """Return ``True`` if nothing can have been committed, ``False`` if it is unknown.
 
     If the connection broke, the COMMIT may have succeeded.
