@@ -86,13 +86,15 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     except MalformedKey:
         return _Result(_("This is neither a key nor a reference.") if text else "")
     # The text may be a principal itself, such as company:7.
-    callers = [customer, *(_find_users(customer) if sees_users else ())] if customer else []
+    typed = [customer] if customer else []
+    users = [*_find_users(customer)] if customer and sees_users else []
     found, unread = [], []
     for alias in databases_of(request):
         try:
             with closed_again(connections[alias]), time_limit(alias):
                 # With another tenant, somebody else has the id of this user.
-                found += _look_into(alias, key, callers[:1] if is_of_other_tenant(request, alias) else callers)
+                are_ours = users and not is_of_other_tenant(request, alias)
+                found += _look_into(alias, key, typed + users if are_ours else typed)
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
@@ -101,12 +103,12 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
         return _Result(_("Several customers use this key. Whose is it?"), found)
     if unread:
         return _Result(_("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread))
-    if decisions := tell_decisions(request, _possible_ids(key, callers)):
+    if decisions := tell_decisions(request, _possible_ids(key, typed + users)):
         gone = _(
             "The record of this request is gone. Read its history, and look at the payments before they pay again."
         )
         return _Result(gone, decisions=decisions)
-    return _Result(_explain_absence(customer, is_user=len(callers) > 1, sees_users=sees_users))
+    return _Result(_explain_absence(customer, is_user=bool(users), sees_users=sees_users))
 
 
 def _explain_absence(customer: str, *, is_user: bool, sees_users: bool) -> str:

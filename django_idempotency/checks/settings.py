@@ -126,8 +126,9 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
         of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
         # An admin that names its database may also save there by itself, without a router.
         are_apart = policy.using is None and None not in (of_keys, of_rows)
-        if of_keys != of_rows and (follows_key(model) or are_apart):
-            harm = "change another row with the same id there" if follows_key(model) else "commit them separately"
+        is_misled = follows_key(model)
+        if of_keys != of_rows and (is_misled or are_apart):
+            harm = "change another row with the same id there" if is_misled else "commit them separately"
             yield found(
                 "E017",
                 f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "

@@ -11,7 +11,14 @@ from rest_framework.views import APIView
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..http import inspection as plain
-from ..http.inspection import Protection, ViewInUse, find_handlers, has_unknown_decorator, only_models, reached_classes
+from ..http.inspection import (
+    Protection,
+    ViewInUse,
+    find_handlers,
+    find_named_models,
+    has_unknown_decorator,
+    reached_classes,
+)
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_access_decorator, find_inherited, mentions
 from .mixin import IdempotencyMixin, overrides
@@ -173,4 +180,4 @@ def _admits_anonymous(permission: Any) -> bool:
 
 def _find_models(view: ViewInUse) -> frozenset[Any]:
     meta = getattr(_read_attribute(view, "serializer_class"), "Meta", None)
-    return only_models(_read_attribute(view, "queryset"), getattr(meta, "model", None))
+    return find_named_models(_read_attribute(view, "queryset"), getattr(meta, "model", None))

@@ -61,8 +61,9 @@ class ViewInUse:
         protected = [[*filter(is_protected, stack)][-1] for stack in stacks]
         inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
         outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
-        outside += chain(*map(layers_of, _outer_dispatches(self)), *map(_listed_above_protection, protected))
-        return find_transactions(outside, around=[self.view, *protected, *_outer_dispatches(self)])
+        dispatches = _outer_dispatches(self)
+        outside += chain(*map(layers_of, dispatches), *map(_listed_above_protection, protected))
+        return find_transactions(outside, around=[self.view, *protected, *dispatches])
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,7 @@ class Protection:
     :param anonymous: why callers can be anonymous, if that is certain.
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param skipped_guard: the module of a decorator of its handler that is known to check access.
-    :param models: the models that the view names, as ``only_models`` returns them.
+    :param models: the models that the view names, as ``find_named_models`` returns them.
     :param meant_for: the methods of the handlers that it was declared for. Empty if other views may inherit it too.
     """
 
@@ -123,7 +124,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             ),
             identity=id(origin),
             asks_middleware=True,
-            models=only_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
+            models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
             meant_for=frozenset(meant_for),
         )
         for each, policy, methods, meant_for in found
@@ -131,7 +132,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     ]
 
 
-def only_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]:
+def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]:
     """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything.
 
     Each comes with the database that ``using()`` has named, or None.
@@ -164,15 +165,18 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
     """Return the databases on which these layers of a view open a transaction around one of the given callables."""
-    ends = {id(unwrap(each)) for each in around}
+    handlers = {id(unwrap(each)) for each in around}
     # A decorator may also call a function that has a transaction of its own, as user_passes_test does with its test.
-    others = (
-        each for each in layers if own_attribute(each, "__wrapped__") and not dotted_path(each).endswith(".dispatch")
-    )
-    wrappers = ({*map(id, layers_of(each))} for each in others)
-    aside = {*chain(*filter(ends.isdisjoint, wrappers))}
+    aside = {id(inner) for layer in layers if _wraps_other_function(layer, handlers) for inner in layers_of(layer)}
     blocks = (each for each in layers if each is transaction.atomic or isinstance(each, transaction.Atomic))
     return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks if id(block) not in aside}
+
+
+def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
+    """Return ``True`` for a wrapper that leads neither to a ``dispatch`` nor to a handler, ``False`` otherwise."""
+    if not own_attribute(layer, "__wrapped__") or dotted_path(layer).endswith(".dispatch"):
+        return False
+    return handlers.isdisjoint(map(id, layers_of(layer)))
 
 
 def has_unknown_decorator(handler: Any) -> bool:

@@ -8,6 +8,7 @@ from functools import wraps
 from unittest.mock import patch
 
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.models import User
 from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied
 from django.db import OperationalError, connections, transaction
@@ -410,6 +411,15 @@ def test_an_operation_whose_decorator_takes_an_argument_is_resumed(site):
     called = operation(f"scenarios.fail.{next(_numbers)}")(in_tenant)
     put_up(site, viewset, lambda call: Reply(called(tenant="acme").status))
     assert [site.send().status_code for _ in range(2)] == [503, 201]
+
+
+@pytest.mark.wide
+def test_an_operation_without_a_signature_keeps_its_own_type_error(site, caplog):
+    pay = fails_once([TypeError("a bug of the project"), ValueError()])
+    called = operation(f"scenarios.fail.{next(_numbers)}")(async_to_sync(sync_to_async(pay)))
+    put_up(site, viewset, lambda call: Reply(called().status))
+    assert [site.send().status_code for _ in range(3)] == [503, 503, 201]
+    assert [type(each.exc_info[1]) for each in caplog.records if each.exc_info] == [ValueError, TypeError]
 
 
 @pytest.mark.wide
