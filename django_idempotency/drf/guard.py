@@ -24,6 +24,7 @@ from rest_framework.views import APIView
 from ..claims.claim import find_current_claim
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
+from ..core.keys import check_key
 from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
@@ -284,7 +285,8 @@ class _ViewSource(KeySource):
         """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
 
     def read_key(self) -> str | None:
-        return self._view.get_idempotency_key(self.request, self.policy)
+        key = self._view.get_idempotency_key(self.request, self.policy)
+        return None if key is None else check_key(key)  # An override may return "" for each request without one.
 
     def read_principal(self) -> str | None:
         return self._view.get_idempotency_scope(self.request, self.policy)

@@ -623,6 +623,8 @@ class TestViewSets:
         first = site.send(None, {"order": "o-1"})
         assert_replays(site.send(None, {"order": "o-1"}), first)
         assert problem(site.send(None, {})) == "missing-key"
+        assert problem(site.send(None, {"order": ""})) == "malformed-key"
+        assert site.send(None, {"order": 7}).status_code == 201
 
     def test_a_model_viewset(self, site):
         class MemoSerializer(ModelSerializer):
