@@ -95,7 +95,10 @@ def _validate_template(option: str, template: str, signature: Signature) -> None
 def require_parameter(name: str, signature: Signature, where: str, advice: str) -> None:
     """:raises PolicyError: no call of the function can have an argument of this name."""
     names = _names_of(signature)
-    if name not in names and all(each.kind is not Parameter.VAR_KEYWORD for each in signature.parameters.values()):
+    others = next((each.name for each in signature.parameters.values() if each.kind is Parameter.VAR_KEYWORD), None)
+    if name == others:
+        raise PolicyError(f"{where}: each argument in **{name} counts under its own name. Use those names.")
+    if name not in names and others is None:
         raise PolicyError(f"{where}: {name!r} is not an argument that says what to do. {advice}: {', '.join(names)}.")
 
 

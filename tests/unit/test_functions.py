@@ -59,6 +59,12 @@ def test_an_argument_that_is_wrong(wrong, instead):
         once(**wrong)(invoice)
 
 
+def test_keyword_arguments_are_not_included_as_a_whole():
+    """None of them would be compared."""
+    with pytest.raises(PolicyError, match=r"each argument in \*\*arguments counts under its own name"):
+        once(key="{order}", fingerprint=FingerprintRules(["order", "arguments"]))(whatever)
+
+
 def test_delivery_data_is_no_key():
     with pytest.raises(PolicyError, match="'self' is not an argument that says what to do"):
 
