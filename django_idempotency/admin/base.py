@@ -86,22 +86,30 @@ def database_of(request: HttpRequest) -> str:
     return asked if asked in aliases else aliases[0]
 
 
-def is_of_other_tenant(request: HttpRequest, alias: str) -> bool:
-    """Return ``True`` if a database has staff of its own, and this person is from another one, ``False`` otherwise."""
-    return alias not in _databases_of_account(request) and _has_staff(alias, get_user_model())
+def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
+    """Return ``True`` if the id of a row names that caller in the keys of a database too, ``False`` otherwise.
 
-
-def _has_staff(alias: str, model: Any) -> bool:
+    In a database with users of its own, such as that of another tenant, somebody else may have the id.
+    """
+    if alias in _databases_of_account(request):
+        return True
+    model: Any = get_user_model()
     # The router is not asked whether users belong there: that of tenants may say no for all but the present one.
-    # Customers may be copied there, for foreign keys.
-    conditions = {field.name: True for field in model._meta.fields if field.name == "is_staff"}
+    users = model._base_manager.using(alias)
     try:
         with transaction.atomic(alias):
-            return bool(model._base_manager.using(alias).filter(**conditions).exists())
+            return not users.exists() or (isinstance(caller, model) and _is_copied(caller, users))
     except DatabaseFailure as error:
         if is_missing(error):
-            return False  # Users are elsewhere.
+            return True  # Users are elsewhere.
         raise
+
+
+def _is_copied(user: Any, users: Any) -> bool:
+    """Return ``True`` if ``users`` are copies for foreign keys, and this one is among them, ``False`` otherwise."""
+    staff = {field.name: True for field in user._meta.fields if field.name == "is_staff"}
+    copy = {"pk": user.pk, user.USERNAME_FIELD: user.get_username()}
+    return users.filter(**copy).exists() and not users.filter(**staff).exists()
 
 
 def is_unreadable(error: DatabaseFailure) -> bool:

@@ -25,7 +25,7 @@ from ..recovery.display import ON_SCREEN, describe_caller, describe_request, fin
 from ..scopes import name_user
 from ..storage.connecting import closed_again
 from ..storage.transactions import time_limit
-from .base import KeyPages, databases_of, is_of_other_tenant, is_unreadable
+from .base import KeyPages, databases_of, is_same_caller, is_unreadable
 from .story import tell_decisions
 
 _MOST_USERS = 20
@@ -87,14 +87,13 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
         return _Result(_("This is neither a key nor a reference.") if text else "")
     # The text may be a principal itself, such as company:7.
     typed = [customer] if customer else []
-    users = [*_find_users(customer)] if customer and sees_users else []
+    users = _find_users(customer) if customer and sees_users else {}
     found, unread = [], []
     for alias in databases_of(request):
         try:
             with closed_again(connections[alias]), time_limit(alias):
-                # With another tenant, somebody else has the id of this user.
-                are_ours = users and not is_of_other_tenant(request, alias)
-                found += _look_into(alias, key, typed + users if are_ours else typed)
+                known = [name for name, user in users.items() if is_same_caller(request, alias, user)]
+                found += _look_into(alias, key, [*typed, *known])
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
@@ -103,7 +102,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
         return _Result(_("Several customers use this key. Whose is it?"), found)
     if unread:
         return _Result(_("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread))
-    if decisions := tell_decisions(request, _possible_ids(key, typed + users)):
+    if decisions := tell_decisions(request, _possible_ids(key, [*typed, *users])):
         gone = _(
             "The record of this request is gone. Read its history, and look at the payments before they pay again."
         )
@@ -140,8 +139,8 @@ def _possible_ids(key: str, callers: list[str]) -> list[UUID]:
     return [*of_callers, *filter(None, [finding.as_id(key)])]
 
 
-def _find_users(customer: str) -> Iterator[str]:
-    """Yield the principals of the users whom the text names."""
+def _find_users(customer: str) -> dict[str, Any]:
+    """Return the users whom the text names, by their principals."""
     model: Any = get_user_model()
     query = Q()
     for name in (model.USERNAME_FIELD, model.get_email_field_name()):
@@ -155,7 +154,7 @@ def _find_users(customer: str) -> Iterator[str]:
         number = customer.removeprefix(f"{model._meta.verbose_name} ")
         query |= Q(pk=model._meta.pk.to_python(number))
     users = model._default_manager.filter(query)[:_MOST_USERS]
-    yield from filter(None, map(name_user, users))
+    return {name: user for user in users if (name := name_user(user))}
 
 
 def _known_endpoints() -> set[str]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -23,7 +24,7 @@ from ..core.scope import endpoint_of
 from ..recovery.display import describe_request
 from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing
-from .base import is_of_other_tenant
+from .base import is_same_caller
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
 
@@ -52,11 +53,9 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
 
 
 def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference | None:
-    if is_of_other_tenant(request, key._state.db):  # There, somebody else has the same id.
-        return None
     kind, _colon, pk = unquote(key.scope.partition(" ")[0]).partition(":")
     with suppress(LookupError, ValueError):
-        return _open_row(site, request, apps.get_model(kind), pk)
+        return _open_row(site, request, apps.get_model(kind), pk, partial(is_same_caller, request, key._state.db))
     return None
 
 
@@ -114,7 +113,9 @@ def _find_row(key: Any, site: AdminSite, request: HttpRequest, name: str, value:
     return None
 
 
-def _open_row(site: AdminSite, request: HttpRequest, model: Any, pk: str) -> Reference | None:
+def _open_row(
+    site: AdminSite, request: HttpRequest, model: Any, pk: str, is_meant: Callable[[Any], bool] = lambda _row: True
+) -> Reference | None:
     """Return the page of a row. None if there is none that this person may see."""
     if not site.is_registered(model):
         return None
@@ -126,7 +127,7 @@ def _open_row(site: AdminSite, request: HttpRequest, model: Any, pk: str) -> Ref
         if not is_missing(error):
             raise
         return None  # The table is in the schemas of tenants, and not in this one.
-    if row is None or not model_admin.has_view_permission(request, row):
+    if row is None or not model_admin.has_view_permission(request, row) or not is_meant(row):
         return None
     meta = model._meta
     url = reverse(f"admin:{meta.app_label}_{meta.model_name}_change", args=[row.pk], current_app=site.name)

@@ -164,18 +164,22 @@ def test_a_customer_of_another_tenant_is_not_taken_for_ours_with_the_same_id(sup
         search = superuser.get(f"{LIST}find/", {"customer": "bob", "key": "order-7"})
         return f"/auth/user/{bob.pk}/" in page, search.status_code == 302
 
-    without_users = is_bobs()
+    found = {"no table": is_bobs()}
     with connections[theirs].schema_editor() as editor:
         editor.create_model(User)
-    User.objects.using(theirs).bulk_create([User(username="a copy of a customer")])
-    without_staff = is_bobs()
-    User.objects.using(theirs).update(is_staff=True)
-    with_staff = is_bobs()
+    found["no users"] = is_bobs()
+    users = User.objects.using(theirs)
+    users.bulk_create([User(pk=bob.pk, username="ann")])
+    found["own customers"] = is_bobs()
+    users.update(username="bob")
+    found["copies"] = is_bobs()
+    users.bulk_create([User(username="another", is_staff=True)])
+    found["own staff"] = is_bobs()
     with connections[theirs].schema_editor() as editor:
         editor.delete_model(User)
     key.delete()
     made.close()
-    assert (without_users, without_staff, with_staff) == ((True, True), (True, True), (False, False))
+    assert found == {case: (not case.startswith("own"),) * 2 for case in found}
 
 
 def test_a_key_that_a_subclass_hides_does_not_lead_in_a_circle(superuser, monkeypatch):
