@@ -313,11 +313,11 @@ def _definition_of(record: Record) -> Definition | None:
 def load_operations() -> dict[str, Definition]:
     """Return all operations of the project by name.
 
-    A sweeper has loaded no view that would import them, so this imports the module ``operations`` of each app, and the
-    views.
+    A sweeper has loaded no view that would import them, so this imports the views, and the module ``operations`` of
+    each app.
     """
+    _load_views()  # first, as a server does: the modules of a project may import each other only in that order
     autodiscover_modules("operations")
-    _load_views()
     return registry
 
 

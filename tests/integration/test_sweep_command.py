@@ -166,6 +166,17 @@ class TestHowMuch:
         settings.ROOT_URLCONF = "urls_with_operation"
         assert "tests.beside_a_view" in sweeping.load_operations.__wrapped__()
 
+    @pytest.mark.wide
+    def test_modules_are_imported_in_the_order_of_a_server(self, settings, tmp_path, monkeypatch):
+        """An app may have an older module named operations, in a cycle of imports."""
+        (app := tmp_path / "older_app").mkdir()
+        (app / "operations.py").write_text("from . import urls\ndef place_order(): ...")
+        (app / "urls.py").write_text("from .operations import place_order\nurlpatterns = []")
+        monkeypatch.syspath_prepend(tmp_path)
+        settings.INSTALLED_APPS, settings.ROOT_URLCONF = [*settings.INSTALLED_APPS, "older_app"], "older_app.urls"
+        sweeping.load_operations.__wrapped__()
+        assert sys.modules["older_app.urls"].place_order
+
     def test_views_that_could_not_be_imported_are_tried_again(self, settings, tmp_path, monkeypatch, no_operations):
         (tmp_path / "urls_with_query.py").write_text(
             "from django.conf import settings\n"
