@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
 
@@ -21,7 +20,7 @@ from ..storage.errors import error_class, sqlstate
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transactions import time_limit
-from .health import health, is_migrating
+from .health import health, is_migrating, is_testing
 from .ids import found
 from .terms import Terms, alias_of, isolation
 
@@ -83,7 +82,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
     yield from faults
     can_be_read = not any(str(fault.id).endswith(("E032", "E035")) for fault in faults)
     # Where tests are to run, nobody sweeps.
-    if can_be_read and not is_migrating() and sys.argv[1:2] != ["test"]:
+    if can_be_read and not is_migrating() and not is_testing():
         if connection.vendor == "postgresql":
             inspection.lock_like_a_claim(connection)
         yield from health(connection)

@@ -85,9 +85,14 @@ def weighed(message: CheckMessage) -> CheckMessage:
     """
     if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
-    if is_migrating() and short_id(message) in HEALTH:
+    # Tests that send no key need no migrations of this app.
+    if (is_migrating() and short_id(message) in HEALTH) or (is_testing() and short_id(message) == "E032"):
         return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     return message
+
+
+def is_testing() -> bool:
+    return sys.argv[1:2] == ["test"]
 
 
 def is_migrating() -> bool:

@@ -72,13 +72,16 @@ def database(alias: str) -> Iterator[CheckMessage]:
             f"AUTOCOMMIT is off on {alias!r}, so transaction.atomic() does not commit there.",
             "Leave AUTOCOMMIT on. A response could be sent otherwise whose effect is never committed.",
         )
+    # Another alias may reach the same database as its owner, or past a pooler.
+    alike = (other for other in connections if connections.settings[other]["NAME"] == entry["NAME"])
     # If each tenant has a schema, the answer of the router depends on the schema that is in use.
-    if not (have_tenants_schemas() or router.allow_migrate_model(alias, IdempotencyKey)):
+    if not (have_tenants_schemas() or any(router.allow_migrate_model(each, IdempotencyKey) for each in alike)):
         yield found(
             "E005",
             f"A router prevents the migrations of this app on {alias!r}.",
             "Let allow_migrate of the router return None or True there for the app 'django_idempotency', "
-            "or take the alias out of IDEMPOTENCY['DATABASES'].",
+            "or take the alias out of IDEMPOTENCY['DATABASES']. If another alias migrates the same database, silence "
+            "this check.",
         )
 
 

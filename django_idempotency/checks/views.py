@@ -145,7 +145,8 @@ def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
                 "E006",
                 f"{dotted_path(model)} is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
                 "not commit together.",
-                f"Set using={written!r} in its policy.",
+                f"Set using={written!r} in its policy. If it is an extra action that only reads this model, set "
+                f"using={alias!r}.",
                 protection.view,
             )
 
@@ -276,7 +277,10 @@ def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
             hint = "Unless they are one endpoint to clients, set another endpoint in each policy."
             yield found("W026", f"{len(views)} {message}", hint, name)
         elif len(views) > 1:
-            hint = "Use functools.wraps in the decorators below the protection, or set endpoint in each policy."
+            hint = (
+                "If they are one view, protect it once, and use that in each URL. Otherwise use functools.wraps in the "
+                "decorators below the protection, or set endpoint in each policy."
+            )
             yield found("E025", f"{len(views)} {message}", hint, name)
 
 

@@ -119,7 +119,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
-        models=_find_models(view),
+        models=frozenset() if _names_own_database(cls, policy, handlers) else _find_models(view),
         meant_for=frozenset(method for method, _ in declared) if _is_meant_for(view, declared) else frozenset(),
     )
 
@@ -176,6 +176,12 @@ def _admits_anonymous(permission: Any) -> bool:
         return any(admitted) if operator is OR else operator is AND and all(admitted)
     decides = getattr(permission, "has_permission", None)
     return decides is AllowAny.has_permission or decides is BasePermission.has_permission
+
+
+def _names_own_database(cls: Any, policy: Any, handlers: list[tuple[str, str]]) -> bool:
+    """Return ``True`` for extra actions whose policy has ``using``. They may only read the models of their viewset."""
+    are_extra = all(hasattr(getattr(cls, name), "mapping") for _, name in handlers)
+    return are_extra and getattr(policy, "using", None) is not None
 
 
 def _find_models(view: ViewInUse) -> frozenset[Any]:

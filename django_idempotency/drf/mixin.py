@@ -172,7 +172,7 @@ def _validate_order(cls: type) -> None:
         if not issubclass(base, IdempotencyMixin) and (issubclass(base, View) or "as_view" in vars(base)):
             raise TypeError(
                 f"{cls.__qualname__}: IdempotencyMixin must come before {base.__qualname__} among the base classes, "
-                "or requests would run unprotected."
+                "or requests could run unprotected."
             )
     if issubclass(cls, View) and not issubclass(cls, APIView):
         raise TypeError(

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta, timezone
 from functools import cached_property, partial, wraps
 from pathlib import Path
-from types import FunctionType
+from types import FunctionType, SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -250,6 +250,14 @@ class TestSettings:
     def test_a_router_that_lets_no_table_be_made(self, settings):
         settings.DATABASE_ROUTERS = [RouteTo(None, allow=False)]
         assert ids(check_settings()) == {"E005"}
+
+    @pytest.mark.wide
+    def test_another_alias_may_migrate_the_same_database(self, settings, add_database):
+        settings.DATABASE_ROUTERS = [SimpleNamespace(allow_migrate=lambda db, app_label, **hints: db != "default")]
+        add_database("another", NAME="another")
+        assert ids(check_settings()) == {"E005"}
+        add_database("direct")
+        assert check_settings() == []
 
     def test_a_router_that_sends_the_keys_elsewhere_than_all_effects(self, settings, add_database):
         """A catch-all for apps that it does not know: claims and effects would commit apart."""
@@ -625,6 +633,26 @@ class TestPolicies:
         assert of_views(Accounts.as_view(idempotency_policy=together), idempotent_view(together)(Open.as_view())) == []
         by_scope = IdempotencyPolicy(using=lambda scope: "other")
         assert of_views(Accounts.as_view(idempotency_policy=by_scope)) == []
+
+    @pytest.mark.wide
+    def test_an_extra_action_may_write_to_another_database_than_its_viewset(self, of_views, add_database, settings):
+        class Accounts(IdempotencyMixin, GenericViewSet):
+            queryset = Account.objects.all()
+
+            def create(self, request):
+                return Response()
+
+            @action(detail=True, methods=["post"])
+            def order(self, request, pk):
+                return Response()
+
+        def faults(handler, **terms):
+            return ids(of_views(Accounts.as_view({"post": handler}, idempotency_policy=IdempotencyPolicy(**terms))))
+
+        add_database()
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "USING": "other"}
+        assert faults("order", using="other") == set()
+        assert faults("order") == faults("create", using="other") == {"E006"}
 
     def test_rows_that_follow_the_key_or_name_their_database_commit_with_it(self, of_views, add_database, settings):
         add_database()
@@ -1485,6 +1513,12 @@ class TestDatabases:
         monkeypatch.setattr(sys, "argv", ["manage.py", "migrate"])
         cursor.execute("DROP TABLE idempotency_key CASCADE")
         assert of_database() == []
+
+    @pytest.mark.wide
+    def test_a_project_may_run_its_tests_without_migrations(self, cursor, monkeypatch):
+        monkeypatch.setattr(sys, "argv", ["manage.py", "test"])
+        cursor.execute("DROP TABLE idempotency_key CASCADE")
+        assert [(each.id, each.is_serious()) for each in of_database()] == [("django_idempotency.E032", False)]
 
     def test_a_server_whose_project_has_migrate_in_its_name_reports_a_missing_table(self, cursor, monkeypatch):
         monkeypatch.setattr(sys, "argv", ["gunicorn", "migratemate.wsgi"])
