@@ -149,23 +149,26 @@ class EmptyBody:
     media_type: MediaType = ()  # at most a charset, and headers
 
 
-@dataclass(frozen=True)
+# Error reports show local variables, and even a digest lets their readers guess a PIN. So bodies have no repr.
+
+
+@dataclass(frozen=True, repr=False)
 class JsonBody:
     """A JSON body, unparsed: the parser of the project may round numbers."""
 
-    raw: bytes = field(repr=False)  # error reports show local variables
+    raw: bytes
     media_type: MediaType = ()
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class FormBody:
     """The fields of a form, in the order in which the client sent them."""
 
-    fields: tuple[tuple[str, str], ...] = field(repr=False)
+    fields: tuple[tuple[str, str], ...]
     media_type: MediaType = ()
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class FileDigest:
     """What a view can see of an uploaded file, with the SHA-256 of its content."""
 
@@ -175,16 +178,16 @@ class FileDigest:
     sha256: str
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class MultipartBody:
     """A multipart form. Its boundary is not compared, since each attempt has another one."""
 
-    fields: tuple[tuple[str, str], ...] = field(repr=False)
+    fields: tuple[tuple[str, str], ...]
     files: tuple[FileDigest, ...] = ()
     media_type: MediaType = ()
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class OpaqueBody:
     """The SHA-256 of any other body."""
 

@@ -551,3 +551,9 @@ def test_a_closed_stream_is_an_error_and_not_an_empty_digest():
 
 def test_json_is_recognised_inside_all_that_a_view_may_strip():
     assert looks_like_json(b'\v{"amount": 1}\f')
+
+
+def test_an_error_report_shows_neither_a_body_nor_its_digest():
+    fields, file = (("pin", "secret"),), FileDigest("card", "card.txt", (), "secret")
+    bodies = [JsonBody(b"secret"), FormBody(fields), MultipartBody(fields, (file,)), OpaqueBody("secret")]
+    assert "secret" not in repr([file, *map(content, bodies)])
