@@ -13,6 +13,7 @@ from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
+from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
@@ -44,6 +45,13 @@ class ViewInUse:
         return own_attribute(self.view, "cls") or own_attribute(self.view, "view_class")
 
     @property
+    def is_protected_method(self) -> bool:
+        """``True`` for a method under ``method_decorator`` whose class is no view, such as a ``ModelAdmin``."""
+        # method_decorator tries a decorator on a function of Django's, and copies the attributes from there.
+        origin = own_attribute(self.view, "idempotency_origin")
+        return self.cls is None and dotted_path(origin).startswith(method_decorator.__module__)
+
+    @property
     def has_unreached_protection(self) -> bool:
         """``True`` if its only protection is in a ``dispatch`` that seems to be skipped, ``False`` otherwise."""
         return not find_protections(self) and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
@@ -55,6 +63,7 @@ class ViewInUse:
         if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
             return {getattr(self.cls, "revision_using", None) or DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
         handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
+        handlers += [self.view] if self.is_protected_method else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
         methods = filter(is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
         stacks = [[*layers_of(each)] for each in methods]
@@ -108,7 +117,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     dispatch = _find_protected_dispatch(reached_classes(view.cls))
     policy = own_attribute(view.view, "idempotency_policy") or own_attribute(dispatch, "idempotency_policy")
     origin = view.cls or own_attribute(view.view, "idempotency_origin")
-    name = dotted_path(origin)
+    name = view.name if view.is_protected_method else dotted_path(origin)
     is_inherited = dispatch is not None and dispatch is not own_attribute(view.cls, "dispatch")
     found = [(name, policy, UNSAFE_METHODS, set() if is_inherited else find_unsafe_methods(view))]
     for method, handler, function in find_handlers(view) if hasattr(view.cls, "http_method_names") else ():

@@ -1273,6 +1273,30 @@ class TestProjects:
         views = [idempotent(api_view(["POST"])(bare(each))) for each in (first, second)]
         assert ids(of_views(*views)) == {"E025"}
 
+    @pytest.mark.wide
+    def test_methods_of_a_model_admin_are_judged_like_functions(self, of_views):
+        protect = idempotent_view(scope=by_header)
+
+        class Orders(admin.ModelAdmin):
+            @method_decorator(protect)
+            @transaction.atomic
+            def refund(self, request): ...
+
+            @method_decorator([protect, transaction.atomic])
+            def resend(self, request): ...
+
+            @transaction.atomic
+            @method_decorator(protect)
+            def cancel(self, request): ...
+
+            @method_decorator([transaction.atomic, protect])
+            def close(self, request): ...
+
+        orders = Orders(Account, admin.site)
+        messages = of_views(*map(admin.site.admin_view, (orders.refund, orders.resend, orders.cancel, orders.close)))
+        assert ids(messages) == {"E022"}
+        assert [each.obj.rpartition(".")[2] for each in messages] == ["cancel", "close"]
+
     def test_one_view_on_two_routes_is_one_operation(self, of_views):
         view = idempotent_view(scope=by_header)(_plain)
         assert of_views(view, bare(view), polite(view), _Protected.as_view(), _Protected.as_view()) == []
