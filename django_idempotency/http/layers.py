@@ -77,7 +77,8 @@ def _references_of(layer: Any) -> list[Any]:
     if isinstance(layer, MethodType | staticmethod):
         return [layer.__func__]
     if isinstance(layer, FunctionType):
-        return [own_attribute(layer, "__wrapped__"), *_read_closure(layer)]
+        # Not own_attribute(): a proxy of wrapt passes for a function, and has the __dict__ of the one that it wraps.
+        return [getattr(layer, "__wrapped__", None), *_read_closure(layer)]
     if isinstance(layer, type):
         return []
     call = getattr_static(type(layer), "__call__", None)

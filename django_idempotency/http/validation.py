@@ -157,8 +157,7 @@ def _bases_after(method: MethodType) -> tuple[type, ...]:
         inherited = (getattr(base, name, None) for base in cls.__bases__)
         if any(is_protected(each) and each in layers for each in inherited):
             continue  # A decorator of this subclass is around the protection of its base.
-        # Not "is": monitoring, such as Datadog's, puts proxies in the place of methods.
-        if any(layer == method.__func__ for layer in layers):
+        if method.__func__ in layers:
             return classes[position:]
     return classes
 
@@ -200,9 +199,9 @@ def _find_module(layer: Any) -> str | None:
 
 
 def _find_base(classes: tuple[type, ...]) -> str | None:
-    # admin.site.register() makes a ModelAdmin of its options, which gets the module of the site.
-    guards = (base for base in classes if base.__module__ in ACCESS_CONTROL and not hasattr(base, "changeform_view"))
-    return next((base.__name__ for base in guards), None)
+    # There, only admin_view() checks access. Its classes are AdminSite, and each ModelAdmin that register() makes.
+    modules = ACCESS_CONTROL - {"django.contrib.admin.sites"}
+    return next((base.__name__ for base in classes if base.__module__ in modules), None)
 
 
 def validate_name(view: Any) -> None:

@@ -8,7 +8,9 @@ from contextvars import ContextVar
 from functools import wraps
 
 import pytest
+import wrapt
 from asgiref.sync import async_to_sync, sync_to_async
+from django.contrib.admin import AdminSite
 from django.contrib.auth.decorators import login_required, permission_required
 from django.contrib.auth.models import User
 from django.db import transaction
@@ -29,30 +31,10 @@ from .ways import Reply, async_function, function
 pytestmark = pytest.mark.usefixtures("committed")
 
 
-class Proxy:
-    """Stands for a function or a method, as those do that monitoring puts in their place."""
-
-    def __init__(self, wrapped):
-        self.wrapped = wrapped
-
-    def __get__(self, instance, owner):
-        return Proxy(self.wrapped.__get__(instance, owner))
-
-    def __call__(self, *args, **kwargs):
-        return self.wrapped(*args, **kwargs)
-
-    def __getattr__(self, name):
-        return getattr(self.wrapped, name)
-
-    def __eq__(self, other):
-        return self.wrapped == other
-
-    def __hash__(self):
-        return hash(self.wrapped)
-
-    @property  # type: ignore[misc]
-    def __class__(self):
-        return type(self.wrapped)
+@wrapt.decorator
+def traced(wrapped, instance, args, kwargs):
+    """Puts a proxy in the place of a function or a method, as monitoring does."""
+    return wrapped(*args, **kwargs)
 
 
 class TestAccess:
@@ -73,7 +55,7 @@ class TestAccess:
 
     @pytest.mark.full
     def test_a_login_above_is_recognized_where_monitoring_has_replaced_the_dispatch(self, site, monkeypatch):
-        monkeypatch.setattr(View, "dispatch", Proxy(View.dispatch))
+        monkeypatch.setattr(View, "dispatch", traced(View.dispatch))
 
         @method_decorator([login_required, idempotent_view], name="dispatch")
         class Things(View):
@@ -309,3 +291,29 @@ def test_the_report_of_an_asynchronous_view_shows_no_context_variable():
     with pytest.raises(LookupError) as raised:
         asyncio.run(to_async(to_sync(view))())
     assert "THE SECRET" not in repr([entry.locals for entry in raised.traceback[1:]])
+
+
+@pytest.mark.wide
+def test_the_transaction_of_a_request_is_recognized_through_a_proxy(site, in_atomic_requests):
+    @traced
+    def pay(request):
+        return HttpResponse(str(effect().pk), status=201)
+
+    in_atomic_requests(True)
+    site.add(idempotent_view(endpoint="pay")(pay))
+    first = site.send()
+    assert first.status_code == 201
+    assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+def test_a_method_of_an_admin_site(site):
+    class Operations(AdminSite):
+        @method_decorator(idempotent_view(endpoint="refund"))
+        def refund(self, request):
+            return HttpResponse(str(effect().pk), status=201)
+
+    site.add(Operations(name="operations").refund)
+    first = site.send()
+    assert first.status_code == 201
+    assert_replays(site.send(), first)
