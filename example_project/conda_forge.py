@@ -48,6 +48,7 @@ if __name__ == "__main__":
     # Root may start the program as another user, who has to read it.
     os.umask(0o022)
     try:
-        print(install(*sys.argv[1:]))
+        print(install(*sys.argv[1:]), flush=True)
     except Exception as error:  # noqa: BLE001 - rattler's errors have no class in common
         sys.exit(str(error).strip())
+    os._exit(0)  # While Python shuts down, a thread of rattler sometimes crashes the process.

@@ -62,3 +62,12 @@ def test_it_ends_with_its_owner_even_by_sigkill():
 def test_a_version_that_nobody_has_is_refused_with_a_way_out():
     with pytest.raises(PostgresUnavailable, match=r"PostgreSQL 99 could not be installed .* or set DATABASE_URL"):
         PostgresServer("99")
+
+
+def test_an_installation_counts_even_if_python_would_crash_while_it_shuts_down():
+    script = (
+        "import atexit, os, runpy; atexit.register(os.abort); "
+        "runpy.run_module('example_project.conda_forge', run_name='__main__')"
+    )
+    folder = subprocess.check_output([sys.executable, "-c", script, "postgresql", "18"], text=True)
+    assert Path(folder.strip(), "bin", "postgres").exists()
