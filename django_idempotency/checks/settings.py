@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from operator import itemgetter
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -72,8 +73,9 @@ def database(alias: str) -> Iterator[CheckMessage]:
             f"AUTOCOMMIT is off on {alias!r}, so transaction.atomic() does not commit there.",
             "Leave AUTOCOMMIT on. A response could be sent otherwise whose effect is never committed.",
         )
-    # Another alias may reach the same database as its owner, or past a pooler.
-    alike = (other for other in connections if connections.settings[other]["NAME"] == entry["NAME"])
+    # Another alias may reach the same database as its owner.
+    place = itemgetter("HOST", "PORT", "NAME")
+    alike = (other for other in connections if place(connections.settings[other]) == place(entry))
     # If each tenant has a schema, the answer of the router depends on the schema that is in use.
     if not (have_tenants_schemas() or any(router.allow_migrate_model(each, IdempotencyKey) for each in alike)):
         yield found(

@@ -50,15 +50,13 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     protected = [view for view in views if protections_of([view]) or (drf and drf.has_policy_hook(view))]
     for view in protected:
         outer = {view.name: view.outer_transactions} | (ninja.find_outer_transactions(view) if ninja else {})
-        for name in (name for name, aliases in outer.items() if aliases and aliases & _databases_of_keys(view)):
-            yield found(
-                "E022",
-                "atomic() is around a view that has to open its own transaction, so each request with a key fails.",
-                "Move atomic() onto the handlers, or directly above the function. Do not just remove it: requests "
-                "without a key still need it. With django-reversion, replace RevisionMixin by "
-                "reversion.create_revision() in the handlers.",
-                name,
-            )
+        for name in filter(outer.get, outer):
+            if outer[name] & _databases_of_keys(view):
+                why = "atomic() is around a view that must open its own transaction, so each request with a key fails."
+                yield found("E022", why, _MOVE_ATOMIC, name)
+            else:
+                why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
+                yield found("W058", why, _MOVE_ATOMIC, name)
     for middleware in _middleware() if protected else ():
         if getattr(middleware, "atomic", True) and any(map(_OPENS_TRANSACTION.search, _sources(middleware))):
             yield found(
@@ -70,6 +68,12 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
                 "ends before the view begins.",
                 dotted_path(middleware),
             )
+
+
+_MOVE_ATOMIC = (
+    "Move atomic() onto the handlers, or directly above the function. Do not just remove it: requests without a key "
+    "still need it. With django-reversion, replace RevisionMixin by reversion.create_revision() in the handlers."
+)
 
 
 def _databases_of_keys(view: ViewInUse) -> set[str | None]:
@@ -145,8 +149,8 @@ def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
                 "E006",
                 f"{dotted_path(model)} is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
                 "not commit together.",
-                f"Set using={written!r} in its policy. If it is an extra action that only reads this model, set "
-                f"using={alias!r}.",
+                f"If the view writes this model, set using={written!r} in its policy. If it only reads it, name the "
+                f"model in get_queryset() instead, or put @idempotent(using={alias!r}) on an extra action.",
                 protection.view,
             )
 

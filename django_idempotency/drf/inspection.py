@@ -110,6 +110,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
     endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
     actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
     called = [each for _, name in handlers for each in find_called(cls, name)]
+    is_placed = all(_names_own_database(getattr(cls, name)) for _, name in handlers)
     return Protection(
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers or declared}))})",
         policy=policy,
@@ -119,7 +120,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
-        models=frozenset() if _names_own_database(cls, policy, handlers) else _find_models(view),
+        models=frozenset() if is_placed else _find_models(view),
         meant_for=frozenset(method for method, _ in declared) if _is_meant_for(view, declared) else frozenset(),
     )
 
@@ -178,10 +179,10 @@ def _admits_anonymous(permission: Any) -> bool:
     return decides is AllowAny.has_permission or decides is BasePermission.has_permission
 
 
-def _names_own_database(cls: Any, policy: Any, handlers: list[tuple[str, str]]) -> bool:
-    """Return ``True`` for extra actions whose policy has ``using``. They may only read the models of their viewset."""
-    are_extra = all(hasattr(getattr(cls, name), "mapping") for _, name in handlers)
-    return are_extra and getattr(policy, "using", None) is not None
+def _names_own_database(handler: Any) -> bool:
+    """Return ``True`` for an extra action under ``@idempotent(using=...)``. It may only read its viewset's models."""
+    mark = mark_of(handler)
+    return hasattr(handler, "mapping") and mark is not None and mark.policy.using is not None
 
 
 def _find_models(view: ViewInUse) -> frozenset[Any]:

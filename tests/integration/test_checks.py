@@ -255,6 +255,7 @@ class TestSettings:
     def test_another_alias_may_migrate_the_same_database(self, settings, add_database):
         settings.DATABASE_ROUTERS = [SimpleNamespace(allow_migrate=lambda db, app_label, **hints: db != "default")]
         add_database("another", NAME="another")
+        add_database("elsewhere", HOST="elsewhere")
         assert ids(check_settings()) == {"E005"}
         add_database("direct")
         assert check_settings() == []
@@ -639,20 +640,22 @@ class TestPolicies:
         class Accounts(IdempotencyMixin, GenericViewSet):
             queryset = Account.objects.all()
 
-            def create(self, request):
-                return Response()
+            idempotency_policy = IdempotencyPolicy(using="other")
+
+            @idempotent(using="other")
+            def create(self, request): ...
 
             @action(detail=True, methods=["post"])
-            def order(self, request, pk):
-                return Response()
+            @idempotent(using="other")
+            def order(self, request, pk): ...
 
-        def faults(handler, **terms):
-            return ids(of_views(Accounts.as_view({"post": handler}, idempotency_policy=IdempotencyPolicy(**terms))))
+            @action(detail=True, methods=["post"])
+            def close(self, request, pk): ...
 
         add_database()
-        settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "USING": "other"}
-        assert faults("order", using="other") == set()
-        assert faults("order") == faults("create", using="other") == {"E006"}
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
+        faults = [ids(of_views(Accounts.as_view({"post": name}))) for name in ("order", "close", "create")]
+        assert faults == [set(), {"E006"}, {"E006"}]
 
     def test_rows_that_follow_the_key_or_name_their_database_commit_with_it(self, of_views, add_database, settings):
         add_database()
@@ -899,11 +902,13 @@ class TestAtomicBlocks:
     def test_on_another_database_than_that_of_its_keys(self, of_views, settings, add_database):
         add_database("reports")
         settings.IDEMPOTENCY = {"DATABASES": ("default", "reports")}
-        assert of_views(transaction.atomic(using="reports")(_Protected.as_view())) == []
+        assert ids(of_views(transaction.atomic(using="reports")(_Protected.as_view()))) == {"W058"}
         view = _Protected.as_view(idempotency_policy=IdempotencyPolicy(using="reports"))
         assert ids(of_views(transaction.atomic(using="reports")(view))) == {"E022"}
         revised = type("Revised", (_Protected,), {"revision_atomic": True, "revision_using": "reports"})
-        assert of_views(revised.as_view()) == []
+        assert ids(of_views(revised.as_view())) == {"W058"}
+        in_reports = method_decorator(transaction.atomic(using="reports"), "dispatch")
+        assert ids(of_views(in_reports(type("InFront", (_Protected,), {})).as_view())) == {"W058"}
 
     @each("middleware", ["RevisionMiddleware", "AtomicMiddleware", "in_a_transaction", "with_row_security"])
     def test_around_all_views(self, of_views, settings, middleware):

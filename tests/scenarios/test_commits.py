@@ -10,7 +10,11 @@ from django.db import DatabaseError, OperationalError, connection, connections, 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import StreamingHttpResponse
 from django.utils import timezone
+from django.utils.decorators import method_decorator
+from rest_framework.response import Response
+from rest_framework.views import APIView
 
+from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import postgres
@@ -376,3 +380,21 @@ class TestLostAnswers:
         in_atomic_requests()
         site.add(viewset(Handling(breaks_commit(cut_commit, done=True)), {"required": False}))
         assert site.send(None).status_code == 500
+
+
+@pytest.mark.wide
+@postgres_only
+@pytest.mark.parametrize("place", ["post", "dispatch"])
+def test_a_block_on_another_database_inside_the_protection_keeps_only_the_attempt_that_succeeds(site, other, place):
+    statements = ["DO $$ BEGIN RAISE lock_not_available; END $$", "SELECT 1"]
+
+    @method_decorator(transaction.atomic(using=other), name=place)
+    class InLedger(APIView):
+        def post(self, request):
+            Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
+            connection.cursor().execute(statements.pop(0))
+            return Response(status=201)
+
+    site.add(type("Pay", (IdempotencyMixin, InLedger), {}).as_view())
+    assert (problem(site.send()), rows()) == ("transaction-conflict", 0)
+    assert (site.send().status_code, rows()) == (201, 1)
