@@ -81,7 +81,7 @@ class IdempotencyMixin(_Base):
         return self.idempotency_policy
 
     def get_idempotency_key(self, request: Request, policy: ResolvedPolicy) -> str | None:
-        """Return the client's key in its stored form, or None.
+        """Return the client's key, or None. A text gets 400 unless it has 1 to 255 printable ASCII characters.
 
         To read the key from another place, set ``key`` in the policy instead of overriding this method. The OpenAPI
         schema and the refusal of a request without a key name only the place in the policy. An override that reads the

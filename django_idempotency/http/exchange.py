@@ -274,7 +274,10 @@ class Exchange:
         final: Any = render() if callable(render) else response
         if not isinstance(final, HttpResponseBase):
             # Code further out may turn it into a success, as Django Ninja does, although nothing is committed.
-            raise TypeError(f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}.")
+            raise TypeError(
+                f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}. If a "
+                "decorator makes the response, put that below idempotent_view."
+            )
         _set_language(self._request, final)
         status, judged_as = find_statuses(response, final.status_code, exception, have_errors)
         claimed, self._claim = self._claim, None

@@ -199,7 +199,7 @@ def _find_module(layer: Any) -> str | None:
 
 
 def _find_base(classes: tuple[type, ...]) -> str | None:
-    # There, only admin_view() checks access. Its classes are AdminSite, and each ModelAdmin that register() makes.
+    # In this module, only admin_view() checks access. AdminSite does not, nor a ModelAdmin that register() makes.
     modules = ACCESS_CONTROL - {"django.contrib.admin.sites"}
     return next((base.__name__ for base in classes if base.__module__ in modules), None)
 
