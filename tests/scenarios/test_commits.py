@@ -6,7 +6,7 @@ import contextlib
 
 import psycopg
 import pytest
-from django.db import DatabaseError, OperationalError, connection, connections, transaction
+from django.db import DatabaseError, IntegrityError, OperationalError, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import StreamingHttpResponse
 from django.utils import timezone
@@ -164,10 +164,23 @@ class TestRefusals:
         assert site.send().status_code == 201
 
     @pytest.mark.wide
-    def test_also_under_a_key_whose_record_has_expired(self, site, refusing_trigger):
+    def test_also_under_a_key_whose_record_has_expired(self, site):
+        """On SQLite, this error has no SQLSTATE."""
+
+        def handle(call):
+            Transfer.objects.create(kind=Transfer.Kind.DEPOSIT, charge_id="00000000-0000-0000-0000-000000000000")
+            return Reply(201, {"done": True})
+
+        site.add(viewset(Handling(answers(), handle), {}))
+        site.send()
+        assert IdempotencyKey.objects.update(expires_at=timezone.now()) == 1
+        assert site.send().exc_info[0] is IntegrityError
+
+    @pytest.mark.wide
+    def test_a_trigger_under_a_key_whose_record_has_expired(self, site, refusing_trigger):
         site.add(viewset(Handling(answers()), {}))
         site.send()
-        IdempotencyKey.objects.update(expires_at=timezone.now())
+        assert IdempotencyKey.objects.update(expires_at=timezone.now()) == 1
         refusing_trigger("P0001")
         response = site.send()
         assert response.status_code == 500

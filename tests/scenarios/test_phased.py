@@ -394,7 +394,7 @@ def test_a_retry_continues_at_once_if_no_other_system_may_be_at_work(site):
     assert rows() == 2
 
 
-def fails_once(fails):
+def fails_with(fails):
     def pay(op, **_):
         op.phase("first", lambda: None)
         if fails:
@@ -406,7 +406,7 @@ def fails_once(fails):
 
 @pytest.mark.wide
 def test_an_operation_whose_decorator_takes_an_argument_is_resumed(site):
-    pay = fails_once([ValueError()])
+    pay = fails_with([ValueError()])
     in_tenant = wraps(lambda op: None)(lambda op, tenant: pay(op))
     called = operation(f"scenarios.fail.{next(_numbers)}")(in_tenant)
     put_up(site, viewset, lambda call: Reply(called(tenant="acme").status))
@@ -415,7 +415,7 @@ def test_an_operation_whose_decorator_takes_an_argument_is_resumed(site):
 
 @pytest.mark.wide
 def test_an_operation_without_a_signature_keeps_its_own_type_error(site, caplog):
-    pay = fails_once([TypeError("a bug of the project"), ValueError()])
+    pay = fails_with([TypeError("a bug of the project"), ValueError()])
     called = operation(f"scenarios.fail.{next(_numbers)}")(async_to_sync(sync_to_async(pay)))
     put_up(site, viewset, lambda call: Reply(called().status))
     assert [site.send().status_code for _ in range(3)] == [503, 503, 201]
@@ -425,7 +425,7 @@ def test_an_operation_without_a_signature_keeps_its_own_type_error(site, caplog)
 @pytest.mark.wide
 def test_a_fresh_worker_imports_the_operation_that_it_must_resume(site, monkeypatch):
     name = f"scenarios.fail.{next(_numbers)}"
-    called = operation(name)(fails_once([ValueError()]))
+    called = operation(name)(fails_with([ValueError()]))
     put_up(site, viewset, lambda call: Reply(called().status))
     assert site.send().status_code == 503
     modules = {"operations": {name: registry.pop(name)}}
