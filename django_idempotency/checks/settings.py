@@ -73,7 +73,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
             f"AUTOCOMMIT is off on {alias!r}, so transaction.atomic() does not commit there.",
             "Leave AUTOCOMMIT on. A response could be sent otherwise whose effect is never committed.",
         )
-    # Another alias may reach the same database as its owner.
+    # Another alias may migrate the same database, with the role that owns the tables.
     place = itemgetter("HOST", "PORT", "NAME")
     alike = (other for other in connections if place(connections.settings[other]) == place(entry))
     # If each tenant has a schema, the answer of the router depends on the schema that is in use.

@@ -27,7 +27,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
-from ..storage.errors import error_class, is_in_broken_transaction, may_hide_outage
+from ..storage.errors import error_class, is_in_broken_transaction, may_hide_outage, transient_cause
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
@@ -361,3 +361,8 @@ class AtomicClaim(TransactionalClaim):
     def release(self) -> bool:
         self.roll_back()
         return True
+
+    def _may_be_taken_over(self, error: BaseException) -> bool:
+        # If a constraint or a trigger has refused the COMMIT, nobody has seen this claim. The record may be an expired
+        # one, which the rollback has brought back.
+        return not is_rolled_back(error) or transient_cause(error) is not None

@@ -22,7 +22,7 @@ from ..core.errors import (
 )
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
-from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Sealing
+from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
 from ..retention import coverage
 from ..signals import report
@@ -144,6 +144,10 @@ class Claim:
 
     def roll_back(self) -> None:
         self.transactions.roll_back()
+
+    def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
+        """Return ``True`` if, after ``error``, a record with another owner means a take-over, ``False`` otherwise."""
+        return True
 
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
         raise NotImplementedError
@@ -305,9 +309,7 @@ class Claim:
         except DatabaseFailure:
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
-            is_refused = is_rolled_back(error) and transient_cause(error) is None  # by a constraint or a trigger
-            if is_refused and self.policy.mode is IdempotencyMode.ATOMIC:
-                # Nobody has seen this claim, so nobody has taken it over. Its rollback brings an expired record back.
+            if not self._may_be_taken_over(error):
                 return None
             logger.warning("%s was taken over while this attempt ran.", self.row.id)
             raise LeaseLost from error

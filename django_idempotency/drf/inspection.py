@@ -180,7 +180,7 @@ def _admits_anonymous(permission: Any) -> bool:
 
 
 def _names_own_database(handler: Any) -> bool:
-    """Return ``True`` for an extra action under ``@idempotent(using=...)``. It may only read its viewset's models."""
+    """Return ``True`` for an extra action under ``@idempotent(using=...)``. Perhaps it writes none of the models."""
     mark = mark_of(handler)
     return hasattr(handler, "mapping") and mark is not None and mark.policy.using is not None
 

@@ -13,11 +13,10 @@ from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
-from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from .layers import decorators_in, dotted_path, is_protected, layers_of, own_attribute
+from .layers import decorators_in, dotted_path, is_dummy, is_protected, layers_of, own_attribute
 from .validation import mentions
 
 
@@ -47,9 +46,8 @@ class ViewInUse:
     @property
     def is_protected_method(self) -> bool:
         """``True`` for a method under ``method_decorator`` whose class is no view, such as a ``ModelAdmin``."""
-        # method_decorator tries a decorator on a function of Django's, and copies the attributes from there.
-        origin = own_attribute(self.view, "idempotency_origin")
-        return self.cls is None and dotted_path(origin).startswith(method_decorator.__module__)
+        # method_decorator copies the attributes from its dummy.
+        return self.cls is None and is_dummy(own_attribute(self.view, "idempotency_origin"))
 
     @property
     def has_unreached_protection(self) -> bool:

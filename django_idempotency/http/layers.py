@@ -47,6 +47,11 @@ def decorators_in(layer: Any) -> Sequence[Any]:
     return getclosurevars(layer).nonlocals.get("decorators", ()) if is_made else ()
 
 
+def is_dummy(view: Any) -> bool:
+    """Return ``True`` for the function that ``method_decorator`` first tries a decorator on, ``False`` otherwise."""
+    return dotted_path(view).startswith(f"{method_decorator.__module__}.")
+
+
 def own_attribute(layer: Any, name: str) -> Any:
     """Return an attribute from the ``__dict__`` of ``layer``, or None. A ``__getattr__`` could return anything."""
     return _attributes(layer).get(name)

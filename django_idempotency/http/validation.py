@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from django.views import View
 
-from .layers import decorators_in, dotted_path, is_protected, layers_of, own_attribute, reachable_from
+from .layers import decorators_in, dotted_path, is_dummy, is_protected, layers_of, own_attribute, reachable_from
 
 ACCESS_CONTROL = frozenset(
     {
@@ -199,7 +199,7 @@ def _find_module(layer: Any) -> str | None:
 
 
 def _find_base(classes: tuple[type, ...]) -> str | None:
-    # In this module, only admin_view() checks access. AdminSite does not, nor a ModelAdmin that register() makes.
+    # In the admin, admin_view() checks access, and not the classes: AdminSite, or a ModelAdmin that register() makes.
     modules = ACCESS_CONTROL - {"django.contrib.admin.sites"}
     return next((base.__name__ for base in classes if base.__module__ in modules), None)
 
@@ -210,8 +210,7 @@ def validate_name(view: Any) -> None:
     :raises TypeError: another view can. One key would get the same response from both.
     """
     name = dotted_path(view)
-    # method_decorator first tries a decorator on a function of Django's. The view comes with each request.
-    if isinstance(view, type) or name.startswith("django.utils.decorators."):
+    if isinstance(view, type) or is_dummy(view):  # After a dummy, the real view comes with each request.
         return
     if "<" in name or not isinstance(unwrap(view), FunctionType):
         raise TypeError(
