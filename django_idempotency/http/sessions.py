@@ -10,6 +10,7 @@ from typing import Any
 
 from django.conf import settings
 from django.contrib.auth import SESSION_KEY
+from django.contrib.sessions.backends import cache, file, signed_cookies
 from django.contrib.sessions.backends.base import CreateError, SessionBase
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
@@ -56,12 +57,12 @@ class SessionKeeper:
             raise
         finally:
             session = self._first
-            if isinstance(session, SessionStore) and session.session_key != self._first_key:
+            if _may_have_row(session) and session.session_key != self._first_key:
                 # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
                 with suppress(DatabaseFailure, CreateError):
                     if self._first_key is not None and not (has_failed and SESSION_KEY in session):
                         session.delete(self._first_key)
-                    if _has_lost_row(session):
+                    if isinstance(session, SessionStore) and _has_lost_row(session):
                         session.save(must_create=True)
 
     def save_with_effect(self) -> None:
@@ -129,6 +130,12 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
     except Exception as error:
         if transient_cause(error) and cannot_commit(connections[alias]):
             raise
+
+
+def _may_have_row(session: object) -> bool:
+    # The engine of django-user-sessions keeps rows, and does not inherit from Django's engine for that.
+    without_rows = (cache.SessionStore, file.SessionStore, signed_cookies.SessionStore)
+    return isinstance(session, SessionBase) and not isinstance(session, without_rows)
 
 
 def _has_lost_row(session: SessionStore) -> bool:

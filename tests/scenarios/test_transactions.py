@@ -1072,10 +1072,17 @@ class TestSessions:
             assert (response.status_code, response.headers["Content-Type"]) == (status, "application/json")
             assert site.client("ann").session.exists(response.cookies["sessionid"].value)
 
-    @pytest.mark.parametrize(("status", "becomes_guest"), [(403, True), (503, False)])
-    def test_a_logout_survives_a_release(self, site, settings, status, becomes_guest):
+    @pytest.mark.parametrize(
+        ("engine", "status", "becomes_guest"),
+        [
+            ("django.contrib.sessions.backends.db", 403, True),
+            ("django.contrib.sessions.backends.db", 503, False),
+            ("tests.support.sessions", 403, False),
+        ],
+    )
+    def test_a_logout_survives_a_release(self, site, settings, engine, status, becomes_guest):
         """As after the third wrong PIN. A thief would keep the cookie, and try on."""
-        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+        settings.SESSION_ENGINE = engine
 
         def lock_out(call):
             logout(call.django_request)
@@ -1088,6 +1095,20 @@ class TestSessions:
         stolen = site.client("ann").session.session_key
         assert site.send().status_code == status
         assert (records(), SessionStore().exists(stolen)) == (0, False)
+
+    @pytest.mark.wide
+    def test_one_in_a_cookie_keeps_its_content_after_a_release(self, site, settings):
+        """Its key is its content, so to delete the old key would clear it."""
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.signed_cookies"
+
+        def log_in_halfway(call):
+            call.django_request.session["factors"] = 1
+            call.django_request.session.cycle_key()
+            return Reply(401)
+
+        site.add(function(Handling(log_in_halfway), {}))
+        assert site.send().status_code == 401
+        assert site.client("ann").session["factors"] == 1
 
     def test_the_cookie_is_still_valid_if_a_login_ends_in_503(self, site, settings, mode):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
