@@ -46,7 +46,9 @@ def observe_only() -> Iterator[CheckMessage]:
 def database(alias: str) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
     vendor, entry = connections[alias].vendor, connections.settings[alias]
-    if vendor not in ("postgresql", "mysql", "sqlite"):
+    # A project may be built without any database. Django gives it the dummy backend then.
+    has_database = any(each["ENGINE"] != "django.db.backends.dummy" for each in connections.settings.values())
+    if has_database and vendor not in ("postgresql", "mysql", "sqlite"):
         yield found(
             "E002",
             f"Keys cannot be kept in {vendor!r} ({alias!r}).",

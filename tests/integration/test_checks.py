@@ -224,6 +224,14 @@ class TestSettings:
         monkeypatch.setattr(connections["default"], "vendor", "oracle")
         assert "E002" in ids(check_settings())
 
+    def test_a_project_that_is_built_without_any_database(self, settings, add_database, monkeypatch):
+        add_database(ENGINE="django.db.backends.dummy")
+        settings.IDEMPOTENCY = {"DATABASES": ("other",)}
+        assert "E002" in ids(check_settings())
+        for entry in connections.settings.values():
+            monkeypatch.setitem(entry, "ENGINE", "django.db.backends.dummy")
+        assert "E002" not in ids(check_settings())
+
     def test_psycopg2(self, settings, add_database, monkeypatch):
         add_database(ENGINE="django.db.backends.postgresql")
         settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
