@@ -94,7 +94,7 @@ def routing() -> Iterator[CheckMessage]:
     alias = alias_of(current().resolve(IdempotencyPolicy()))
     if alias is None:
         return
-    yield from listed(alias, "Keys")
+    yield from listed(alias, "By default, keys")
     ours = set(apps.get_app_config("django_idempotency").get_models())
     written = {alias if follows_key(model) else written_to(model) for model in apps.get_models() if model not in ours}
     if written and written.isdisjoint({alias, None}):
@@ -211,8 +211,9 @@ def listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
     if alias not in current().DATABASES:
         yield found(
             "E004",
-            f"{who} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list, so each claim fails.",
-            f"Add {alias!r} to IDEMPOTENCY['DATABASES'] and migrate it, or use {' or '.join(current().DATABASES)}.",
+            f"{who} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list, so each claim there fails.",
+            f"Add {alias!r} to IDEMPOTENCY['DATABASES'] and migrate it, or name {' or '.join(current().DATABASES)} in "
+            "IDEMPOTENCY['USING']. The field using of a policy replaces that setting.",
             obj,
         )
 
