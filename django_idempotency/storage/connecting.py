@@ -80,7 +80,9 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
     to repeat.
     """
     try:
-        return act()
+        # If a time limit has left a result of MariaDB unread, Django raises the driver's error as it closes the cursor.
+        with connection.wrap_database_errors:
+            return act()
     except DatabaseFailure as error:
         if connection.in_atomic_block:
             raise

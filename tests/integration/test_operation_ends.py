@@ -20,7 +20,7 @@ from django_idempotency.core.errors import (
 )
 from django_idempotency.core.states import Sealing, State
 from django_idempotency.operations import DidNotHappen, MisusedOperation, steps
-from tests.support.backends import on_postgres
+from tests.support.backends import on_mariadb, on_postgres
 from tests.support.keys import CREATED
 from tests.support.workshops import break_connection, commits, taken_over
 
@@ -596,3 +596,22 @@ def test_a_client_that_retries_in_vain_leaves_time_for_a_sweeper(workshop):
             workshop.run(called)
         pauses.append(refused.value.retry_after)
     assert pauses == [1] * 10 + [called.definition.stale_after.total_seconds() + 60]
+
+
+@on_mariadb
+@pytest.mark.mariadb
+def test_a_time_limit_that_leaves_a_result_unread_holds_the_key_for_a_retry(workshop):
+    limits = [TimeoutError()]
+
+    def pay(op):
+        op.phase("reserve", partial(workshop.effect, "reserved"))
+        if limits:
+            # A signal handler raises right after this call of the driver, before the cursor fetches the result.
+            connections[workshop.alias].connection.query("SELECT 1")
+            raise limits.pop()
+        return op.finish(lambda: "paid")
+
+    called = workshop.declare(pay)
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
+    assert (workshop.run(called).data, workshop.effects) == ("paid", ["reserved"])
