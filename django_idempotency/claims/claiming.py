@@ -18,7 +18,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from ..conf import current
 from ..core.contexts import contextmanager
-from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate
+from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
 from ..core.fingerprint import SCHEME, Content, fingerprint
 from ..core.keys import record_id
 from ..core.operations import may_send_again, registry
@@ -94,15 +94,16 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         replay = _claim_or_replay(attempt, request)
         hit_failpoint("after_claim")
     except BaseException as error:
-        attempt.give_up(error)
         is_of_project = transactions.has_project_failed or is_in_broken_transaction(error)
         if isinstance(error, DatabaseFailure) and not is_of_project:
+            attempt.give_up(without_arguments(error))  # A guessed secret could be tested against the fingerprint.
             drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
             _log_outage(alias, error)
             reporter.report_arrival(RequestOutcome.UNAVAILABLE)
             unavailable = StoreUnavailable(error_class(error))
             unavailable.record_id = row.id
             raise unavailable from error
+        attempt.give_up(error)
         if isinstance(error, IdempotencyError):
             error.record_id = row.id
             _log_refusal(row.id, error)

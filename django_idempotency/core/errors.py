@@ -194,7 +194,7 @@ class BrokenTransaction(IdempotencyError):
 def without_arguments(error: BaseException) -> BaseException:
     """Return ``error`` without its traceback, to be raised again.
 
-    Error reports show the variables of each frame, also for the errors that led to it. One of these is a body.
+    Error reports show the variables of each frame, also for the errors that led to it. One of these is a secret.
     """
     for each in with_causes(error):
         each.with_traceback(None)

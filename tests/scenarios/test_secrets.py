@@ -16,7 +16,7 @@ from django.views.debug import ExceptionReporter
 from psycopg.errors import QueryCanceled
 
 from django_idempotency import BodyCodec
-from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.core.errors import OutcomeUnknown, StoreUnavailable
 from django_idempotency.core.states import RecordedResponse
 from django_idempotency.functions import once
 from django_idempotency.http.bodies import read_body
@@ -208,6 +208,22 @@ def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
         ):
             getattr(store("default"), method)(uuid4(), uuid4(), response, **terms)
     shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert SECRET.format(7) not in shown
+
+
+def test_nor_does_the_report_of_an_outage_show_the_fingerprint(monkeypatch):
+    """Whoever knows the rest of the request could try each PIN against it."""
+    monkeypatch.setattr("django_idempotency.claims.claiming.fingerprint", lambda *_: SECRET.format(7).encode())
+
+    def cut_the_claim(execute, sql, params, many, context):
+        if SECRET.format(7).encode() in (params or ()):
+            execute("SELECT pg_terminate_backend(pg_backend_pid())", None, many, context)
+        return execute(sql, params, many, context)
+
+    with connection.execute_wrapper(cut_the_claim), pytest.raises(StoreUnavailable) as raised:
+        PROTECTED["function"](order=7)
+    shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert "terminating connection" in shown
     assert SECRET.format(7) not in shown
 
 
