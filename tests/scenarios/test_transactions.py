@@ -1085,6 +1085,7 @@ class TestSessions:
         settings.SESSION_ENGINE = engine
 
         def lock_out(call):
+            effect()
             logout(call.django_request)
             call.django_request.session["language"] = "de"
             if becomes_guest:
@@ -1094,7 +1095,7 @@ class TestSessions:
         site.add(function(Handling(lock_out), {}))
         stolen = site.client("ann").session.session_key
         assert site.send().status_code == status
-        assert (records(), SessionStore().exists(stolen)) == (0, False)
+        assert (rows(), records(), SessionStore().exists(stolen)) == (0, 0, False)
 
     @pytest.mark.wide
     def test_one_in_a_cookie_keeps_its_content_after_a_release(self, site, settings):
@@ -1102,13 +1103,14 @@ class TestSessions:
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.signed_cookies"
 
         def log_in_halfway(call):
+            effect()
             call.django_request.session["factors"] = 1
             call.django_request.session.cycle_key()
             return Reply(401)
 
         site.add(function(Handling(log_in_halfway), {}))
         assert site.send().status_code == 401
-        assert site.client("ann").session["factors"] == 1
+        assert (rows(), site.client("ann").session["factors"]) == (0, 1)
 
     def test_the_cookie_is_still_valid_if_a_login_ends_in_503(self, site, settings, mode):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
