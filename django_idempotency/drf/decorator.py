@@ -8,10 +8,10 @@ from inspect import unwrap
 from typing import Any, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction
-from django.utils.decorators import method_decorator
 from rest_framework.views import APIView
 
 from ..core.policy import IdempotencyPolicy, build_policy
+from ..http.layers import is_dummy
 from ..http.validation import ASYNC_REST, is_ninja_operation
 from .mixin import IdempotencyMixin
 from .policies import Mark, require_in_force
@@ -43,7 +43,7 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     if target is not None and not isinstance(target, IdempotencyPolicy):
         # method_decorator passes a stand-in of its own at the declaration, and a new partial for each call.
         inner = unwrap(target, stop=lambda layer: isinstance(layer, partial))
-        is_method = isinstance(inner, partial) or getattr(inner, "__module__", None) == method_decorator.__module__
+        is_method = isinstance(inner, partial) or is_dummy(inner)
         return _mark(target, _OF_METHOD_DECORATOR if is_method and not fields else Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))
     return lambda handler: _mark(handler, mark)
