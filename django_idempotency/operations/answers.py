@@ -65,6 +65,13 @@ class Declined(Exception):
         super().__init__(result)
         self.result = result
 
+    # Logs show these two, and the result may be confidential. It stays in ``args``, from which Celery copies an error.
+    def __str__(self) -> str:
+        return "The answer was a refusal. It is in the attribute `result`."
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}(...)"
+
 
 class CallInTransaction(LoggableError, RuntimeError):
     """A call to another system was made inside a transaction, whose rollback would undo the record of the call."""

@@ -165,6 +165,12 @@ def test_errors_travel_to_another_process(error):
     assert getattr(again, "result", None) == getattr(error, "result", None)
 
 
+@each("show", [str, repr])
+def test_a_refusal_does_not_show_its_result_in_logs(show):
+    """A Celery worker logs it as an error, even if the record has it encrypted."""
+    assert "DE89" not in show(Declined({"iban": "DE89"}))
+
+
 def caused(error, cause):
     error.__cause__ = cause
     return error
