@@ -71,13 +71,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("claims/claiming.py", "if record.lease_left is not None and record.lease_left > 0:", "if False:"),
         Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),
     ),
-    "review": (
-        Edit(
-            "claims/claiming.py",
-            "if claims_in_flight(store.alias).filter(needs_review(), pk=record.id).exists():",
-            "if False:",
-        ),
-    ),
+    "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
     "announcement of a call": (Edit("operations/steps.py", "        self._set_progress(self._write(step))\n", ""),),
     "derived key": (
         Edit(

@@ -31,7 +31,6 @@ from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
-from ..storage.ages import claims_in_flight, needs_review
 from ..storage.connecting import drop_after, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
 from ..storage.schema import is_missing
@@ -303,7 +302,7 @@ def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> No
     open_call = record.progress.open_call
     if policy.mode is not IdempotencyMode.PHASED or definition is None:
         raise Held
-    if claims_in_flight(store.alias).filter(needs_review(), pk=record.id).exists():
+    if record.needs_review:
         raise Held  # A person may be booking by hand what this request would book again.
     if open_call is not None and not may_send_again(definition, open_call, now=store.now()):
         raise Held

@@ -62,6 +62,7 @@ class Record:
     """A row of the table of keys.
 
     :param lease_left: the seconds until the lease expires, by the database's clock. Negative after that.
+    :param needs_review: only a person can decide what becomes of the claim.
     """
 
     id: UUID
@@ -78,6 +79,7 @@ class Record:
     progress: Progress | None = None
     held_reason: str | None = None
     sweeps: int = 0
+    needs_review: bool = False
 
     @property
     def is_vacant(self) -> bool:

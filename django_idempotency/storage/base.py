@@ -199,6 +199,7 @@ COLUMNS = (
     "steps",
     "held_reason",
     "sweeps",
+    "sweep_after",
 )
 
 
@@ -240,4 +241,5 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None) -> Record
         progress=progress,
         held_reason=columns["held_reason"],
         sweeps=columns["sweeps"],
+        needs_review=columns["sweep_after"] is not None and columns["sweep_after"] >= first_never(),
     )

@@ -14,11 +14,12 @@ from uuid import UUID
 from weakref import WeakSet
 
 from django.db import OperationalError, connections, transaction
+from django.utils.dateparse import parse_datetime
 
 from ..core.errors import without_arguments
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
-from .base import NEVER, record_from, skip_unreadable
+from .base import NEVER, as_kept, record_from, skip_unreadable
 from .errors import JUST_MOVING, sqlstate, transient_cause
 from .round_trips import (
     awaits_begin,
@@ -320,11 +321,12 @@ def _first(cursor: Any) -> Record | None:
 def _record(id: UUID, text: str) -> Record:
     """Read the JSON that ``sql/record_v1.sql`` makes."""
     standing = json.loads(text)
-    body = standing["response_body"]
+    body, sweep_after = standing["response_body"], parse_datetime(standing["sweep_after"] or "")
     columns = standing | {
         "id": id,
         "fingerprint": bytes.fromhex(standing["fingerprint"]),
         "owner_token": UUID(standing["owner_token"]),
         "response_body": None if body is None else bytes.fromhex(body),
+        "sweep_after": None if sweep_after is None else as_kept(sweep_after),
     }
     return record_from(columns, standing["lease_left"])

@@ -187,6 +187,19 @@ def test_a_held_key_whose_lease_is_ended_can_be_taken_over_at_once(keys, rival):
     assert rival.store.take_over(record, replace(claim, owner_token=uuid4()))
 
 
+@pytest.mark.wide
+@on_both_stores
+@pytest.mark.parametrize("use_tz", [True, False])
+def test_the_record_of_a_held_key_says_whether_it_needs_review(keys, settings, use_tz):
+    """A retry must not ask by another query: django-cacheops would repeat an old answer."""
+    settings.USE_TZ, settings.TIME_ZONE = use_tz, "Pacific/Honolulu"
+    claim = begun(keys, RESERVED)
+    hold(keys, claim, sweep_after=3600.0)
+    assert not keys.store.find(claim.id).needs_review
+    hold(keys, claim, sweep_after=None)
+    assert keys.store.find(claim.id).needs_review
+
+
 @on_both_stores
 def test_only_the_owner_can_hold(keys):
     claim = begun(keys, STARTED)

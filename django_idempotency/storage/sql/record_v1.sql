@@ -18,6 +18,7 @@ AS $$
         'parameters', k.parameters,
         'steps', k.steps,
         'held_reason', k.held_reason,
-        'sweeps', k.sweeps
+        'sweeps', k.sweeps,
+        'sweep_after', k.sweep_after
     )
 $$;
