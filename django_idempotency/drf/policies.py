@@ -85,17 +85,20 @@ def find_policy(
     view: IdempotencyMixin, method: str, handler: Callable[..., Any] | None, request: Request
 ) -> ResolvedPolicy | None:
     """Return the policy for this request, or None if it is not protected. Note in the request which marks it obeys."""
-    policy, mark = view.get_idempotency_policy(), mark_of(handler)
     cls: type = type(view)
-    marks = find_marks(cls, actions_of(view).get(method, method))
+    mark, marks = mark_of(handler), find_marks(cls, actions_of(view).get(method, method))
     if mark is not None and mark not in marks:
         marks = (mark, *marks)
     if marks:
         setattr(request, _IN_FORCE, (*getattr(request, _IN_FORCE, ()), *marks))
-        policy = marks[0].override(policy or view.idempotency_policy)
     # A middleware may have taken the method from a header, in small letters.
     method = (request.method or "").upper()
-    if policy is None or method in SAFE_METHODS:
+    if method in SAFE_METHODS:
+        return None
+    policy = view.get_idempotency_policy()
+    if marks:
+        policy = marks[0].override(policy or view.idempotency_policy)
+    if policy is None:
         return None
     resolved = current().resolve(policy)
     return resolved if method in resolved.methods else None

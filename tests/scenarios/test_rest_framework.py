@@ -618,6 +618,17 @@ class TestViewSets:
         assert site.send(None).status_code == 201
         assert problem(site.send(None, headers={"X-Api": "2"})) == "missing-key"
 
+    @pytest.mark.wide
+    def test_a_read_does_not_ask_for_the_policy(self, site, things):
+        """The hook may rely on a caller whom only a write needs."""
+
+        def policy(view):
+            return IdempotencyPolicy(required=view.request.headers["X-Api"] == "2")
+
+        things(create=TestViewSets.act, list=lambda view, request: Response([]), get_idempotency_policy=policy)
+        assert site.send(method="GET").status_code == 200
+        assert problem(site.send(None, headers={"X-Api": "2"})) == "missing-key"
+
     def test_the_key_can_come_from_elsewhere(self, site, things):
         things(create=TestViewSets.act, get_idempotency_key=lambda view, request, policy: request.data.get("order"))
         first = site.send(None, {"order": "o-1"})
