@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NoReturn
 
@@ -71,7 +71,7 @@ class TransactionalClaim(Claim):
     _marked: frozenset[str] = frozenset()
     """The databases that would roll back without a key, as they do after an exception in the REST framework."""
 
-    _hooks_before = 0
+    _hooks_before: Mapping[str, int] = {}
     """How many ``on_commit`` hooks were there before the view."""
 
     savepoint: Savepoint | None = None
@@ -256,7 +256,7 @@ class TransactionalClaim(Claim):
     def _has_acted(self) -> bool:
         """Return ``True`` if a release would undo something that the view has done, ``False`` otherwise."""
         # A task that waits for the COMMIT leaves no trace in the database.
-        if self.transactions.count_hooks() > self._hooks_before:
+        if self.transactions.have_new_hooks(self._hooks_before):
             return True
         # The view may have written to another database than that of its key. One of another kind is not asked.
         vendor = self.block.connection.vendor

@@ -216,10 +216,14 @@ class RequestTransactions:
         with self._running_project():
             self.end(last=last)
 
-    def count_hooks(self) -> int:
-        """Return how many ``on_commit`` hooks of the project wait for the transactions."""
-        hooks = (hook for connection in self.connections for _, hook, _ in connection.run_on_commit)
-        return sum(getattr(hook, "func", None) is not report_after_commits for hook in hooks)
+    def count_hooks(self) -> dict[str, int]:
+        """Return how many ``on_commit`` hooks wait for the transaction of each alias."""
+        return {each.alias: len(each.run_on_commit) for each in self.connections}
+
+    def have_new_hooks(self, counted: Mapping[str, int]) -> bool:
+        """Return ``True`` if the project has added a hook since :meth:`count_hooks`, ``False`` otherwise."""
+        new = (hook for each in self.connections for _, hook, _ in each.run_on_commit[counted.get(each.alias, 0) :])
+        return any(getattr(hook, "func", None) is not report_after_commits for hook in new)
 
     def isolate_hooks(self) -> None:
         """Call :func:`isolate_hooks` for each transaction that ends with a COMMIT."""

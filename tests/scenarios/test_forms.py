@@ -266,6 +266,23 @@ def test_so_is_one_that_has_queued_a_task(site, mode):
     assert invited == [10]
 
 
+@pytest.mark.wide
+def test_a_task_that_was_queued_in_front_of_the_view_is_no_such_task(site, in_atomic_requests):
+    @idempotent_view(endpoint="order")
+    def order(request):
+        form = Order(request.POST)
+        return page(request, form, 201 if form.is_valid() else 200)
+
+    def audited(request):
+        transaction.on_commit(lambda: None)
+        return order(request)
+
+    in_atomic_requests(True)
+    site.add(audited)
+    assert (site.send(body=b"amount=", content_type=FORM).status_code, records()) == (200, 0)
+    assert (site.send(body=b"amount=10", content_type=FORM).status_code, records()) == (201, 1)
+
+
 def test_a_call_of_a_view_without_a_key_is_no_such_task(site, rf):
     """That view counts its request in a hook."""
 
