@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
+from asyncio import CancelledError
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -119,7 +120,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             if error.retry_after is None or not may_send:
                 raise
             raise self._wait(error) from error
-        except (MemoryError, SystemExit) as error:
+        except (CancelledError, MemoryError, SystemExit) as error:
             if not may_send or self.request.called_directly or _is_shutdown(error):
                 raise
             # The process would end, and the broker would deliver the message again and again.

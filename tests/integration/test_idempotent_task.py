@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from asyncio import CancelledError
 from datetime import datetime, timedelta, timezone
 from functools import partial, wraps
 from importlib.util import find_spec, module_from_spec
@@ -423,7 +424,9 @@ class TestDelivery:
             worker.work()
 
     @pytest.mark.parametrize(
-        ("error", "raised"), [(SystemExit(-1), Retry), (MemoryError(), Retry), (SystemExit(-241), SystemExit)], ids=repr
+        ("error", "raised"),
+        [(SystemExit(-1), Retry), (MemoryError(), Retry), (CancelledError(), Retry), (SystemExit(-241), SystemExit)],
+        ids=repr,
     )
     def test_only_a_signal_ends_the_worker(self, worker, error, raised):
         """Nothing counts the deliveries of a message whose worker has ended."""
