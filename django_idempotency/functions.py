@@ -55,8 +55,9 @@ def once(
 
     :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
         arguments by name. A key has 1 to 255 printable ASCII characters.
-    :param name: identifies the function in records, instead of its dotted path. Keep it when you move the function. If
-        a function makes others, such as one for each country, each needs its own name.
+    :param name: identifies the function in records. The default is its dotted path, or the name of its operation. Under
+        another name, each key runs again. If a function makes others, such as one for each country, each needs its own
+        name.
     :param tenant: whom the key belongs to, if two tenants can have the same one: a template or a callable, as for
         ``key``.
     :param fields: of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes, body_codec,

@@ -313,6 +313,24 @@ def test_nobody_is_no_tenant():
     assert rows() == 0
 
 
+@pytest.mark.wide
+@pytest.mark.usefixtures("no_operations")
+def test_the_keys_of_an_operation_belong_to_its_name(monkeypatch):
+    def pay(op, *, order):
+        return op.finish(lambda: effect().memo)
+
+    def deploy(called, **how):
+        monkeypatch.setattr(functions, "_functions", {})
+        return once(key="{order}", **how)(operation(called)(pay))
+
+    first = declare(lambda order: effect().memo, "functions.pay")(7)
+    assert deploy("functions.pay")(order=7).data == first
+    assert deploy("functions.renamed", name="functions.pay")(order=7).data == first
+    assert rows() == 1
+    deploy("functions.renamed")(order=7)
+    assert rows() == 2
+
+
 @pytest.mark.usefixtures("no_operations")
 def test_a_repetition_of_an_operation_without_content_has_none_either():
     declared = operation("functions.empty")(lambda op, *, order: op.finish(lambda: {"order": order}, status=204))
