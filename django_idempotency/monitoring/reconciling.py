@@ -14,8 +14,22 @@ from typing import Any
 
 from django.apps import apps
 from django.core.exceptions import FieldDoesNotExist, ImproperlyConfigured
-from django.db.models import Case, DateTimeField, F, Model, Q, QuerySet, When, Window
-from django.db.models.functions import Lag
+from django.db import connections
+from django.db.models import (
+    BinaryField,
+    Case,
+    CompositePrimaryKey,
+    DateTimeField,
+    F,
+    JSONField,
+    Model,
+    Q,
+    QuerySet,
+    TextField,
+    When,
+    Window,
+)
+from django.db.models.functions import SHA256, Lag
 from django.utils.module_loading import module_has_submodule
 
 from ..storage.ages import span
@@ -49,6 +63,10 @@ class Reconciliation:
         if not (isinstance(model, type) and issubclass(model, Model) and not self.options.abstract):
             raise ImproperlyConfigured(
                 f"The model of a Reconciliation must be a model that has a table, not {model!r}."
+            )
+        if isinstance(self.options.pk, CompositePrimaryKey):
+            raise ImproperlyConfigured(
+                f"A Reconciliation cannot compare {model.__name__}: its primary key is composite."
             )
         fields: Any = self.fields
         if isinstance(fields, str) or not fields:
@@ -134,13 +152,18 @@ def find(alias: str, of: Reconciliation, *, since: datetime, limit: int) -> Dupl
 
 
 def _duplicate(of: Reconciliation, row: dict[str, Any]) -> Duplicate:
-    values = {name: row[name] for name in of.fields}
+    values = {name: row[name].hex() if isinstance(row[name], bytes | memoryview) else row[name] for name in of.fields}
     return Duplicate(row["pk"], row["idempotency_earlier"], row[of.at], row["idempotency_apart"], values)
 
 
 def _repeating(alias: str, of: Reconciliation, since: datetime) -> QuerySet[Any, dict[str, Any]]:
+    def compared(name: str) -> F | SHA256:
+        is_long = isinstance(of.options.get_field(name), BinaryField | JSONField | TextField)
+        # MariaDB would compare only the first 1,024 bytes.
+        return SHA256(name) if is_long and connections[alias].vendor == "mysql" else F(name)
+
     def earlier(expression: str) -> Window:
-        return Window(Lag(expression), partition_by=[F(name) for name in of.fields], order_by=[F(of.at), F("pk")])
+        return Window(Lag(expression), partition_by=[*map(compared, of.fields)], order_by=[F(of.at), F("pk")])
 
     present = Q(**{f"{name}__isnull": False for name in of.fields})
     # The base manager hides no rows. The first duplicate may repeat a row from before ``since``.

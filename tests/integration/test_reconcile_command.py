@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import timedelta
 from io import StringIO
+from uuid import uuid4
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -17,6 +18,7 @@ from django.utils import timezone
 
 from django_idempotency.management import reconcile as reconcile_command
 from django_idempotency.management.reports import NEEDS_ATTENTION
+from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import reconciling
 from django_idempotency.monitoring.reconciling import Reconciliation
 from example_project.payments.factories import (
@@ -166,6 +168,18 @@ def test_a_condition_on_related_rows_makes_no_row_repeat_itself(account):
     assert reconciling.find("default", of, since=timezone.now() - HOUR, limit=5).count == 1
 
 
+def test_long_texts_and_bytes_are_compared_to_their_end(monkeypatch):
+    """No model of the example has such fields, but that of the keys has."""
+    now = timezone.now()
+    same = {"state": "in_flight", "fingerprint": b"\xff", "fingerprint_scheme": 1, "owner_token": uuid4()}
+    for end in "aab":
+        IdempotencyKey.objects.create(id=uuid4(), scope="x" * 2000 + end, claimed_at=now, lease_expires_at=now, **same)
+    of = Reconciliation(IdempotencyKey, ["scope", "fingerprint"], HOUR, at="claimed_at")
+    monkeypatch.setattr(reconciling, "load_reconciliations", lambda: [of])
+    (duplicate,) = as_json()[0]["django_idempotency.IdempotencyKey"]["first"]
+    assert duplicate["values"] == {"scope": "x" * 2000 + "a", "fingerprint": "ff"}
+
+
 @pytest.mark.full
 def test_nothing_is_declared(monkeypatch):
     monkeypatch.setattr(reconciling, "load_reconciliations", list)
@@ -198,6 +212,7 @@ def test_a_module_without_its_list(monkeypatch):
 def test_what_cannot_be_asked_is_refused_where_it_is_declared():
     for wrong, said in (
         ({"model": "payments.Charge"}, "a model that has a table"),
+        ({"model": OutcomeCount}, "composite"),
         ({"fields": "account"}, "list of names"),
         ({"fields": []}, "list of names"),
         ({"fields": ["acount"]}, "acount"),
