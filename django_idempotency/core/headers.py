@@ -21,6 +21,9 @@ NEVER_REPLAYED = frozenset(
 
 NEVER_REPLAYED_PREFIXES = ("access-control-", "ratelimit", "x-ratelimit", "x-rate-limit")
 
+SENDFILE = frozenset({"x-accel-redirect", "x-sendfile", "x-lighttpd-send-file", "x-litespeed-location"})
+"""These tell the web server where to fetch the body. A retry would get the file as it is then, which its caller may no
+longer be allowed to read."""
 
 PACKED = (":packed", "true")
 """Among the headers of a record, this notes that a codec has packed its body."""

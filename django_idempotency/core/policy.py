@@ -12,7 +12,7 @@ from typing import Any
 
 from .errors import without_arguments
 from .fingerprint import FingerprintRules
-from .headers import PACKED
+from .headers import PACKED, SENDFILE
 from .outcome_rules import OutcomeRules
 from .states import IdempotencyMode, RecordedResponse
 
@@ -184,8 +184,9 @@ class ResolvedPolicy:
     trust_uuid7: bool
 
     def pack(self, response: RecordedResponse) -> RecordedResponse:
-        """Return the response as it is stored. It has no body if that is larger than ``max_response_bytes``."""
-        if response.body is None or len(response.body) > self.max_response_bytes:
+        """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""
+        is_fetched = any(name.lower() in SENDFILE for name, _ in response.headers)
+        if response.body is None or len(response.body) > self.max_response_bytes or is_fetched:
             return replace(response, body=None)
         if self.body_codec is None:
             return response

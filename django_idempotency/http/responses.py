@@ -32,7 +32,7 @@ from django.http.response import HttpResponseBase, HttpResponseRedirectBase
 from django.utils.cache import patch_vary_headers
 
 from ..core.errors import ResponseNotStored, without_arguments
-from ..core.headers import is_header_name, may_be_replayed
+from ..core.headers import SENDFILE, is_header_name, may_be_replayed
 from ..core.outcome_rules import declared_status
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
@@ -43,14 +43,11 @@ logger = logging.getLogger("django_idempotency")
 REPLAYED = "Idempotent-Replayed"
 """The header of a replay."""
 
-_BODY_HEADERS = frozenset({"content-type", "content-encoding"})
+_BODY_HEADERS = frozenset({"content-type", "content-encoding", *SENDFILE})
 """A body cannot be read without these, so they are recorded even if the policy does not name them."""
 
 _RESULT_HEADERS = ("Location", "Content-Location", "ETag", "Last-Modified", "Link")
 """These describe the result of an operation. If the view sets them, they are not recorded, so they are not sent."""
-
-_SENDFILE_HEADERS = ("X-Accel-Redirect", "X-Sendfile", "X-LIGHTTPD-send-file", "X-LiteSpeed-Location")
-"""These tell the web server where to fetch the body."""
 
 _CLASS = ":class"
 _CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, HttpResponsePermanentRedirect)}
@@ -71,8 +68,6 @@ def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedRespo
     """Return what a retry will receive. A stream is read up to the limit of the policy, and can still be sent."""
     limit = policy.max_response_bytes
     body = _read_stream(response, limit) if response.streaming else cast("HttpResponse", response).content
-    if any(map(response.has_header, _SENDFILE_HEADERS)):
-        body = None  # A retry would get the file as it is then, which the caller may no longer be allowed to read.
     notes = [(_CLASS, name) for name, cls in _CLASSES.items() if isinstance(response, cls)]
     return policy.pack(RecordedResponse(response.status_code, (*_select_headers(response, policy), *notes), body))
 

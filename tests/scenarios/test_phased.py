@@ -169,6 +169,16 @@ def test_headers_of_the_answer_are_sent_each_time(site):
     assert_replays(site.send(), first)
 
 
+@pytest.mark.wide
+def test_a_file_that_the_answer_names_for_the_web_server_is_sent_only_once(site):
+    export = operation(f"scenarios.export.{next(_numbers)}")(
+        lambda op: op.finish(dict, headers=[("X-Sendfile", "/exports/7.csv")])
+    )
+    put_up(site, function, lambda call: Reply(export().status))
+    assert site.send()["X-Sendfile"] == "/exports/7.csv"
+    assert problem(site.send()) == "response-not-stored"
+
+
 def test_a_refusal_before_the_operation_may_be_sent_with_status_200(site):
     handler = Handling(raises(lambda: api_exception(402)))
     site.add(viewset(handler, {"mode": IdempotencyMode.PHASED}, handle_exception=lambda view, error: Response("402")))

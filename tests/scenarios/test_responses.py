@@ -135,7 +135,7 @@ def test_an_asynchronous_stream_is_sent_and_not_kept(site):
 def test_a_file_that_the_web_server_fetches_is_sent_and_not_kept(site):
     """A replay would send what another request has written to that path since."""
     handler = Handling(lambda call: (effect(), HttpResponse(headers={"x-accel-redirect": "/exports/7.csv"}))[1])
-    site.add(function(handler, {}))
+    site.add(function(handler, {"replay_headers": ["Location"]}))
     first, retry = site.send(), site.send()
     assert (first["X-Accel-Redirect"], retry.get("X-Accel-Redirect")) == ("/exports/7.csv", None)
     assert problem(retry) == "response-not-stored"
