@@ -73,7 +73,7 @@ class IdempotencyMixin(_Base):
     # A project can override the following methods. They are called in this order.
 
     def get_idempotency_policy(self) -> IdempotencyPolicy | None:
-        """Return the policy for this request, or None to leave it unprotected. A read does not call this.
+        """Return the policy for this request, or None to leave it unprotected. GET, HEAD and OPTIONS do not ask for it.
 
         The fields that ``@idempotent`` sets on the handler replace those of this policy. Such a handler is protected
         even if this returns None: its other fields are those of ``idempotency_policy`` then.
