@@ -88,8 +88,8 @@ def operation(
 ) -> Callable[[Callable[..., Answer]], Operation]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
 
-    :param name: identifies the operation in records. If you rename it, operations in flight need review. Below
-        ``@once``, pass the old name to that decorator, or each key runs again.
+    :param name: identifies the operation in records. If you rename it, operations in flight need review. If ``@once``
+        is above it and has no ``name``, give it the old one, or each key runs again.
     :param downstream_takes_keys: the other system returns its recorded answer if it gets a key again. Only then is a
         call without an answer sent again.
     :param resolver: ``callable(record)`` that asks the other system about ``record.progress.open_call`` and returns
