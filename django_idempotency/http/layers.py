@@ -14,9 +14,6 @@ from django.views import View
 
 from ..core.policy import SAFE_METHODS
 
-# Nobody stacks more decorators than this. The rest would be other objects that a layer refers to.
-_MAX_LAYERS = 64
-
 # Their responses are never replayed, so a view that is only for one of these may check access.
 _SAFE_NAMES = {*SAFE_METHODS, *map(str.lower, SAFE_METHODS)}
 
@@ -25,7 +22,7 @@ def layers_of(view: Any) -> Iterator[Any]:
     """Yield ``view`` and the callables that it wraps, outermost first, without calling them."""
     waiting: deque[Any] = deque([view])
     seen: set[int] = set()
-    while waiting and len(seen) < _MAX_LAYERS:
+    while waiting:
         layer = waiting.popleft()
         if id(layer) not in seen:
             seen.add(id(layer))

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from functools import wraps
+from functools import partial, wraps
 
 import pytest
+from django.contrib.auth.decorators import login_required
 from django.contrib.auth.mixins import PermissionRequiredMixin
 from django.http import JsonResponse
 from django.urls import path
@@ -111,6 +112,30 @@ def test_a_known_check_of_access_around_as_view_is_refused(monkeypatch):
     monkeypatch.setattr(validation, "ACCESS_CONTROL", {__name__})
     with pytest.raises(TypeError, match="a replay would skip it"):
         idempotent_view(polite(View.as_view()))
+
+
+def test_a_guard_is_found_below_a_decorator_that_keeps_many_functions():
+    """As a decorator of backoff does, which keeps two more log handlers for each view that shares it."""
+    handlers = [partial(print, number) for number in range(100)]
+
+    def logged(method):
+        @wraps(method)
+        def inner(self, request):
+            for handler in handlers:
+                handler()
+            return method(self, request)
+
+        return inner
+
+    class Pay(View):
+        @logged
+        @polite
+        @method_decorator(login_required)
+        def post(self, request):
+            return JsonResponse({})
+
+    with pytest.raises(TypeError, match="a replay would skip it"):
+        idempotent_view(Pay.as_view())
 
 
 def test_a_mark_above_api_view_stays():
