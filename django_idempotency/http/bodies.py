@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -378,8 +379,8 @@ def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body |
     """Return a JSON document or a URL-encoded form. None if only its bytes can be compared."""
     if _is_json(content_type):
         return JsonBody(raw, media_type) if len(raw) <= _LARGEST_JSON else None
-    # Django decodes unescaped bytes differently than the same bytes escaped.
-    if content_type != FORM or not raw.isascii() or looks_like_json(raw):
+    # Django decodes unescaped bytes differently than the same bytes escaped. With white space, it may be any text.
+    if content_type != FORM or re.search(rb"[^!-~]", raw) or looks_like_json(raw):
         return None
     try:
         # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.

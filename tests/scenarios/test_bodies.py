@@ -249,6 +249,7 @@ class TestWhatCounts:
             ),
             pytest.param(_file("text/plain"), _file("text/plain; charset=utf-7"), id="charset of a file"),
             pytest.param(_json(b"n=\xe9", FORM), _json(b"n=%E9", FORM), id="raw and escaped"),
+            pytest.param(_json(b"credit +5", FORM), _json(b"credit  5", FORM), id="a text that curl calls a form"),
         ],
     )
     def test_what_gives_the_same_bytes_another_meaning(self, site, one, other):
