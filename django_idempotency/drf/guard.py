@@ -79,6 +79,8 @@ class Guard:
         """Whether a handler was called. The key is claimed once, even if a ``dispatch`` calls a second handler."""
         self._is_running = False
         """Whether a handler is running now."""
+        self._has_returned = False
+        """Whether a handler has returned a response."""
         self._has_failed = False
         """Whether the view has made its response of an exception. Some projects send each error with status 200."""
         self._replacement: HttpResponse | None = None
@@ -170,16 +172,21 @@ class Guard:
                 self._replacement = self._exchange.admit(_ViewSource(self._view, request, policy, method, handler))
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
-            return handler(*args, **kwargs)
+            response = handler(*args, **kwargs)
         except Exception as error:
             self._exchange.note_raised(error)
             if self._exchange.is_refusal(error):
                 # Not raised further, because an exception handler of the project could only make it less exact.
                 self._replacement = self._refuse(self._abandon(error))
                 return make_placeholder(self._replacement)
-            self._exception = error
-            self._exchange.undo(error)
+            # A dispatch may call the handler for each item of a list. To undo this call would undo the earlier ones.
+            if not self._has_returned:
+                self._exception = error
+                self._exchange.undo(error)
             raise
+        else:
+            self._has_returned = True
+            return response
         finally:
             self._is_running = False
             self._exchange.keep_resets()

@@ -917,3 +917,30 @@ def test_a_wrong_schema_class_fails_only_the_schema(site, settings, schema, erro
     assert site.send().status_code == 201
     with pytest.raises(error):
         view.cls().schema  # noqa: B018
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+def test_an_invalid_item_of_a_list_does_not_undo_the_items_before_it(site, mode):
+    class ItemByItem(APIView):
+        def dispatch(self, request):
+            statuses = []
+            for is_valid in (True, True, False):
+                response = super().dispatch(request, is_valid)
+                statuses.append(response.status_code)
+            response.data, response.status_code = statuses, 207
+            return response
+
+        def post(self, request, is_valid):
+            if not is_valid:
+                raise ValidationError
+            effect()
+            return Response(status=201)
+
+    class Charges(IdempotencyMixin, ItemByItem):
+        idempotency_policy = IdempotencyPolicy(mode=mode)
+
+    site.add(Charges.as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.json(), rows()) == ([201, 201, 400], 2)
