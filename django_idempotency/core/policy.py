@@ -185,9 +185,10 @@ class ResolvedPolicy:
 
     def pack(self, response: RecordedResponse) -> RecordedResponse:
         """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""
-        is_fetched = any(name.lower() in SENDFILE for name, _ in response.headers)
-        if response.body is None or len(response.body) > self.max_response_bytes or is_fetched:
-            return replace(response, body=None)
+        # The address of such a file can have a signature, and no retry needs it.
+        others = tuple(pair for pair in response.headers if pair[0].lower() not in SENDFILE)
+        if response.body is None or len(response.body) > self.max_response_bytes or len(others) < len(response.headers):
+            return replace(response, headers=others, body=None)
         if self.body_codec is None:
             return response
         packed = _bytes(self.body_codec.pack(response.body), "pack")

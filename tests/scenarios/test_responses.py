@@ -139,6 +139,7 @@ def test_a_file_that_the_web_server_fetches_is_sent_and_not_kept(site):
     first, retry = site.send(), site.send()
     assert (first["X-Accel-Redirect"], retry.get("X-Accel-Redirect")) == ("/exports/7.csv", None)
     assert problem(retry) == "response-not-stored"
+    assert "exports" not in str(IdempotencyKey.objects.get().response_headers)
     assert (handler.entered, rows()) == (1, 1)
 
 
