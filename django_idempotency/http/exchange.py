@@ -26,7 +26,9 @@ from ..core.contexts import contextmanager
 from ..core.errors import (
     AnonymousScope,
     BrokenTransaction,
+    Held,
     IdempotencyError,
+    InProgress,
     LeaseLost,
     MalformedKey,
     MissingKey,
@@ -319,7 +321,7 @@ class Exchange:
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
-            if self._is_in_charge and isinstance(error, LeaseLost):
+            if self._is_in_charge and isinstance(error, LeaseLost | InProgress | Held):
                 self._session.leave()  # The retry needs it as it was, such as with its cart.
             if self._is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave_in_outage()

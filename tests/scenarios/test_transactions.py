@@ -34,7 +34,7 @@ from rest_framework.views import APIView, exception_handler
 from django_idempotency import IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.claims import claim as claims
 from django_idempotency.claims.claim import Claim
-from django_idempotency.core.errors import InProgress
+from django_idempotency.core.errors import Held, InProgress
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
@@ -1051,6 +1051,19 @@ class TestSessions:
 
         site.add(function(Handling(order), {"mode": IdempotencyMode.LEASED}))
         assert problem(site.send()) == "lease-lost"
+        assert "cart" not in site.client("ann").session
+
+    @pytest.mark.wide
+    @pytest.mark.parametrize("refusal", [InProgress, Held])
+    def test_nor_does_one_that_a_function_asks_to_come_again(self, site, settings, refusal):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def order(call):
+            call.django_request.session["cart"] = "empty"
+            raise refusal
+
+        site.add(function(Handling(order), {}))
+        assert problem(site.send()) == refusal.slug
         assert "cart" not in site.client("ann").session
 
     @pytest.mark.parametrize("engine", ["db", "cached_db"])
