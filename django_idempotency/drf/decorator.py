@@ -79,6 +79,9 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
         raise TypeError(f"{cls.__qualname__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__qualname__} is a viewset: inherit IdempotencyMixin instead.")
+    if next(base for base in cls.__mro__ if "as_view" in vars(base)) is not APIView:
+        # The new view would silently lose the arguments that it has kept for itself, such as a required role.
+        raise TypeError(f"{cls.__qualname__} has an as_view() of its own: inherit IdempotencyMixin instead.")
     if _find_code(view) != _find_code(cls.as_view(**view.initkwargs)):
         # The new view would silently lose decorators such as login_required.
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
@@ -97,6 +100,7 @@ def _find_code(view: Any) -> list[Any]:
     """Return the code of a view and of all functions that it wraps. It is equal for views with the same decorators."""
     found = []
     while view is not None:
-        found.append(getattr(view, "__code__", None))
+        # The type too: a decorator class may pass on the attributes of its view.
+        found.append((type(view), getattr(view, "__code__", None)))
         view = getattr(view, "__wrapped__", None)
     return found

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial, wraps
 
 import pytest
-from django.contrib.auth.decorators import login_required
+from django.contrib.auth.decorators import login_required, user_passes_test
 from django.contrib.auth.mixins import PermissionRequiredMixin
 from django.http import JsonResponse
 from django.urls import path
@@ -43,7 +43,21 @@ class _Site:
         self.urlpatterns = list(patterns)
 
 
-def test_a_decorator_between_idempotent_and_api_view_is_refused():
+class Transparent:
+    """A decorator class that passes for its view."""
+
+    def __init__(self, view):
+        self.view = view
+
+    def __getattr__(self, name):
+        return getattr(self.view, name)
+
+    def __call__(self, request):
+        return self.view(request)
+
+
+@pytest.mark.parametrize("decorator", [polite, Transparent])
+def test_a_decorator_between_idempotent_and_api_view_is_refused(decorator):
     """It would be dropped silently, and with it perhaps the only thing that keeps strangers out."""
 
     @api_view(["POST"])
@@ -51,8 +65,18 @@ def test_a_decorator_between_idempotent_and_api_view_is_refused():
         return Response({})
 
     with pytest.raises(TypeError, match="directly above @api_view"):
-        idempotent(polite(pay))
+        idempotent(decorator(pay))
     assert idempotent(pay).cls is not pay.cls
+
+
+def test_a_class_whose_as_view_may_have_taken_arguments_of_its_own_is_refused():
+    class Pay(APIView):
+        @classmethod
+        def as_view(cls, role=None):
+            return user_passes_test(lambda user: role in (None, user.role))(super().as_view())
+
+    with pytest.raises(TypeError, match="inherit IdempotencyMixin"):
+        idempotent(Pay.as_view(role="cashier"))
 
 
 def test_a_class_whose_dispatch_is_decorated_is_still_made_anew_as_it_was():
