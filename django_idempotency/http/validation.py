@@ -19,7 +19,9 @@ ACCESS_CONTROL = frozenset(
     {
         "allauth.account.decorators",
         "allauth.headless.base.views",
+        "ariadne_django.views.async_graphql",
         "ariadne_django.views.base",
+        "ariadne_django.views.graphql",
         "basicauth.decorators",
         "braces.views._access",
         "django.contrib.admin.sites",
