@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import wraps
+from inspect import getattr_static
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin, messages
@@ -14,7 +15,7 @@ from django.core.exceptions import PermissionDenied
 from django.db import router, transaction
 from django.http import HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
-from django.urls import reverse
+from django.urls import URLPattern, reverse
 from django.utils.translation import gettext
 
 from ..checks import settings as checks
@@ -53,14 +54,30 @@ class IdempotentModelAdmin(_ModelAdmin):
         super().__init__(model, admin_site)
         if not hasattr(self, "idempotency_policy"):  # A default in the class would hide that of a later base class.
             self.idempotency_policy = IdempotencyPolicy()
-        if found := find_access_decorator(*find_inherited(type(self).__mro__, "changeform_view")):
-            raise TypeError(
-                f"{found} checks access in {type(self).__qualname__}.changeform_view, so a replay would skip it. Use "
-                "has_add_permission and has_change_permission instead."
-            )
+        self._original_views = {name: getattr_static(type(self), name) for name in ("add_view", "change_view")}
+        self._validate_views()
         # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoints.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
+
+    def get_urls(self) -> list[URLPattern]:
+        self._validate_views()  # Again, because a decorator above admin.register changes the class after __init__.
+        return super().get_urls()
+
+    def _validate_views(self) -> None:
+        """:raises TypeError: code of the class that may check access would be skipped."""
+        cls = type(self)
+        if found := find_access_decorator(*find_inherited(cls.__mro__, "changeform_view")):
+            raise TypeError(
+                f"{found} checks access in {cls.__qualname__}.changeform_view, so a replay would skip it. Use "
+                "has_add_permission and has_change_permission instead."
+            )
+        for name, view in self._original_views.items():
+            if getattr_static(cls, name) is not view:
+                raise TypeError(
+                    f"{cls.__qualname__}.{name} was replaced after the class was registered, and the new one would "
+                    "never run. Put decorators below @admin.register."
+                )
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
         return [*super().check(**kwargs), *checks.model_admin(self.model, self.idempotency_policy, type(self))]

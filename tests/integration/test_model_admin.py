@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 from uuid import uuid4
 
 import pytest
-from django.contrib.admin import AdminSite, ModelAdmin
+from django.contrib.admin import AdminSite, ModelAdmin, register
 from django.contrib.auth.decorators import permission_required
 from django.contrib.auth.models import Group
 from django.core.exceptions import PermissionDenied
@@ -136,6 +136,22 @@ def test_so_is_access_control_on_the_view_that_both_forms_share():
 
     with pytest.raises(TypeError, match="checks access"):
         Groups(Group, site)
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("add_view", "below @admin.register"), ("change_view", "below @admin.register"), ("changeform_view", "skip it")],
+)
+def test_so_is_access_control_that_comes_after_the_registration(name, error):
+    other = AdminSite()
+
+    @method_decorator(permission_required("auth.view_permission"), name=name)
+    @register(Group, site=other)
+    class Groups(IdempotentModelAdmin):
+        pass
+
+    with pytest.raises(TypeError, match=error):
+        other.get_urls()
 
 
 def test_the_policy_of_a_later_base_class_counts():
