@@ -181,7 +181,8 @@ def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
         if sqlstate(error) != JUST_MOVING:
             raise
         if len(renewals) == 1:
-            return set()
+            # If the server's default is a stricter isolation level, it may be another conflict. The next round knows.
+            return {renewals[0].id}
     return set().union(*(_still_owned(connection, [each]) for each in renewals))
 
 

@@ -199,7 +199,13 @@ class PostgresStore:
             stale_after,
             durable,
         )
-        return bool(self._value(_ADVANCE, arguments))
+        connection = connections[self.alias]
+        if not connection.get_autocommit():
+            return bool(self._value(_ADVANCE, arguments))
+        # Here the server chooses the isolation level, and not OPTIONS. Under REPEATABLE READ, a renewal at this moment
+        # looks like a take-over, so only a second refusal counts.
+        with connection.cursor() as cursor:
+            return any(_executed(cursor, _ADVANCE, arguments) and cursor.fetchone()[0] for _ in range(2))
 
     def hold(
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False

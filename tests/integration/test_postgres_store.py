@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from uuid import uuid4
 
 import psycopg
@@ -12,6 +13,7 @@ from django.db import DataError, Error, IntegrityError, InternalError, Operation
 from django.db.backends.postgresql.base import ServerBindingCursor
 
 from django_idempotency.claims import renewal
+from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import create_partitions, read_intervals
@@ -240,6 +242,20 @@ def test_a_serialization_failure_that_is_no_seal_does_not_keep_the_key_taken(sha
     assert owner.count(claim) == 0
 
 
+@pytest.mark.parametrize("level", ["repeatable read", "serializable"])
+def test_a_renewal_does_not_keep_its_owner_from_recording_an_answer(shared_lab, crowd, owner, level):
+    """Between the phases of an operation, the default of the server applies, whatever OPTIONS say."""
+    claim, progress = owner.own(new_claim()), Progress("payout", {})
+    strict = Keys(shared_lab.session(server={"default_transaction_isolation": level}))
+    advance = partial(strict.store.advance, lease=60.0, stale_after=60.0, durable=True)
+    with owner.atomic():
+        leases.renew(connections[owner.alias], [(claim.id, claim.owner_token, 60.0)])
+        advanced = crowd.start(advance, claim.id, claim.owner_token, progress)
+        shared_lab.until_waiting()
+    assert advanced.result(PATIENT) is True
+    assert owner.store.find(claim.id).progress == progress
+
+
 @pytest.mark.full
 def test_an_error_while_releasing_that_is_no_move_is_not_hidden(shared_lab):
     keys = Keys(shared_lab.session(server={"lock_timeout": "50ms"}))
@@ -306,8 +322,7 @@ def test_a_row_that_moved_away_during_the_renewal_costs_the_others_nothing(owner
 
     monkeypatch.setattr(leases, "renew", meets_a_move)
     with own_connection(rival.alias) as connection:
-        assert renewal._still_owned(connection, due) == {staying.id}
-        assert renewal._still_owned(connection, due[:1]) == set()
+        assert renewal._still_owned(connection, due) == {moving.id, staying.id}, "any conflict has this error"
     assert owner.store.find(staying.id).lease_left > 20
 
 
