@@ -97,6 +97,6 @@ def isolation(id: str, alias: str, level: str, terms: Terms) -> Iterator[CheckMe
             id,
             f"Transactions on {alias!r} are {level.upper()}. Under this level one key can be claimed twice, so claims "
             f"in ATOMIC mode get 503. The mode is ATOMIC for {some}.",
-            "Use READ COMMITTED on this alias. Or use IdempotencyMode.LEASED. The whole view then sees the snapshot "
-            "of its first read, so lock rows before that.",
+            "Use READ COMMITTED on this alias. Or use IdempotencyMode.LEASED. The whole view then has one snapshot, "
+            "which can be older than its locks: see docs/explanation/limits.md.",
         )
