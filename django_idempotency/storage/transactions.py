@@ -175,7 +175,14 @@ _NO_SAVEPOINT = 1305
 
 
 def mark_beginning(connection: BaseDatabaseWrapper) -> None:
-    """Mark the beginning of a transaction on MariaDB, for :func:`require_whole`. Inside another one, do nothing."""
+    """Call this when a transaction for the code of the project has begun.
+
+    On MariaDB, it marks the beginning for :func:`require_whole`, unless the transaction is inside another one.
+    """
+    if hasattr(connection, "search_path_set_schemas"):
+        # django-tenants may choose the schema only once for each request. Behind PgBouncer, this transaction can have
+        # another session, with the schema of another tenant.
+        connection.search_path_set_schemas = None
     if connection.vendor == "mysql" and len(connection.atomic_blocks) == 1:
         send_past_wrappers(connection, f"SAVEPOINT {_BEGINNING}")
         _marked.add(connection.atomic_blocks[0])

@@ -39,7 +39,7 @@ django.setup()
 from django.contrib.auth.models import User  # noqa: E402
 from django.core.management import call_command  # noqa: E402
 from django.db import connection  # noqa: E402
-from django.test import Client  # noqa: E402
+from django.test import Client, override_settings  # noqa: E402
 from django.urls import path  # noqa: E402
 from django_tenants.utils import tenant_context  # noqa: E402
 from rest_framework.authentication import BasicAuthentication  # noqa: E402
@@ -47,6 +47,8 @@ from rest_framework.response import Response  # noqa: E402
 from rest_framework.views import APIView  # noqa: E402
 
 from django_idempotency.drf import IdempotencyMixin  # noqa: E402
+from django_idempotency.functions import once  # noqa: E402
+from django_idempotency.operations import operation  # noqa: E402
 from django_idempotency.scopes import schema_of_tenant  # noqa: E402
 
 from .models import Domain, Tenant  # noqa: E402
@@ -68,6 +70,14 @@ class Refusals(Names):
             cursor.execute("RESET shop.clerk")
             cursor.execute("RESET shop.role")
         return super().finalize_response(request, response)
+
+
+@once(key=lambda: "only", tenant=lambda: "acme")
+@operation("name")
+def name_in_last_phase(op):
+    op.phase("first", User.objects.count)
+    connection.connection.execute("SET search_path = globex, public")  # as in another session of PgBouncer
+    return op.finish(lambda: User.objects.get().username)
 
 
 urlpatterns = [path("names/", Names.as_view()), path("refusals/", Refusals.as_view())]
@@ -95,6 +105,8 @@ def main() -> None:
         refusal = post("/refusals/", "acme")
         cursor.execute("SELECT current_setting('shop.clerk'), current_setting('shop.role')")
         print(refusal.status_code, *cursor.fetchone())
+    with override_settings(TENANT_LIMIT_SET_CALLS=True), tenant_context(Tenant.objects.get(schema_name="acme")):
+        print(name_in_last_phase().data)
     # The last request has left its tenant in the connection, as an operation may.
     call_command("idempotency", "sweep", verbosity=0)
     print(schema_of_tenant())
