@@ -71,7 +71,7 @@ def once(
         work = _read_operation(function, fields) if type(function) is Operation else _read_function(function, fields)
         name_in_records = work.name if name is None else name
         read_key = build_reader("key", key, work.signature)
-        read_tenant = _build_tenant_reader(tenant, key, work.signature)
+        read_tenant = _build_tenant_reader(tenant, work.signature)
         # The setting FINGERPRINT names fields of requests, and an argument may have the same name.
         rules = work.policy.fingerprint or FingerprintRules()
         for path in rules.include:
@@ -101,12 +101,12 @@ def once(
     return protect
 
 
-def _build_tenant_reader(tenant: object, key: object, signature: Signature) -> Callable[[Mapping[str, Any]], str]:
+def _build_tenant_reader(tenant: object, signature: Signature) -> Callable[[Mapping[str, Any]], str]:
     if tenant is not None:
         return build_reader("tenant", tenant, signature)
     if have_tenants_schemas():
         raise PolicyError(
-            f"@once: each tenant has a schema, and two of them can have the same {key!r}. Name the tenant, such as "
+            "@once: each tenant has a schema, and two of them can have the same key. Name the tenant, such as "
             "tenant=lambda **_: connection.schema_name, with the connection on which the tenant is chosen."
         )
     return lambda _: "everyone"
