@@ -276,6 +276,8 @@ def _body(body: Body, rules: FingerprintRules) -> JsonValue:
         case FormBody(fields, media_type):
             return [media_type, "form", _fields(fields, rules)]
         case MultipartBody(fields, files, media_type):
+            if rules.include and "charset" in dict(media_type):
+                rules = FingerprintRules()  # In UTF-7, the view reads "+AGE-mount" as "amount".
             described = ((each.field, (each.name, each.media_type, each.sha256)) for each in files)
             compared = ((name, file) for name, file in described if rules.counts(name))
             return [media_type, "multipart", _fields(fields, rules), _grouped(compared)]

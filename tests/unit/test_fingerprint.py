@@ -160,6 +160,11 @@ def test_a_parameter_that_each_attempt_has_anew_can_be_left_out():
         assert not same(one, other, FingerprintRules(**about_the_body))
 
 
+def test_another_charset_hides_no_field_of_a_multipart_form_that_is_included():
+    one, other = (MultipartBody((("+AGE-mount", amount),), (), (("charset", "utf-7"),)) for amount in ("1", "100"))
+    assert not same_body(one, other, include=["amount"])
+
+
 def test_queries_in_another_charset_are_compared_as_they_were_sent():
     body = EmptyBody((("charset", "utf-16"),))
     assert not same(content(body, query="a=1&b=2"), content(body, query="a=1&&b=2"))
