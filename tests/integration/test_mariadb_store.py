@@ -17,6 +17,7 @@ from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction, LeaseLost, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
+from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimVersion, Sealing, Verdict
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import chunks, pruning
@@ -33,6 +34,11 @@ from tests.support.waiting import eventually
 pytestmark = [on_mariadb, pytest.mark.mariadb]
 
 WAITING = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query LIKE %s"
+
+
+def advance(keys, claim):
+    progress = Progress("payout", {})
+    return keys.store.advance(claim.id, claim.owner_token, progress, lease=60.0, stale_after=60.0, durable=True)
 
 
 @pytest.fixture
@@ -157,6 +163,33 @@ def test_a_table_that_a_backup_has_locked_is_an_outage(backend, begin, mode):
         begin(alias, mode, f"locked {mode}")
     lab.do("UNLOCK TABLES", alias=administrator)
     begin(alias, mode, f"locked {mode}").abandon()
+
+
+@pytest.mark.parametrize("write", [Keys.seal, advance])
+def test_a_transaction_does_not_keep_its_rows_locked_until_a_backup_ends(backend, keys, write):
+    """The backup may wait for a request that needs one of them, and all other writes wait for the backup."""
+    lab, claim, administrator = backend.laboratory, keys.own(new_claim()), backend.laboratory.session()
+    lab.do("SET lock_wait_timeout = 30", alias=keys.alias)
+    lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
+    began = time.monotonic()
+    with pytest.raises(OperationalError) as caught, keys.atomic():
+        write(keys, claim)
+    lab.do("UNLOCK TABLES", alias=administrator)
+    assert transient_cause(caught.value)
+    assert time.monotonic() - began < 20
+
+
+def test_the_answer_of_a_call_waits_until_a_backup_ends(backend, keys):
+    lab, claim, administrator = backend.laboratory, keys.own(new_claim()), backend.laboratory.session()
+    waited = "SELECT count(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for%%' AND time_ms > 1500"
+    lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
+    with Crowd(1) as crowd:
+        advanced = crowd.start(advance, keys, claim)
+        try:
+            eventually(lambda: advanced.done() or lab.ask(waited), "it has waited for longer than a transaction would")
+        finally:
+            lab.do("UNLOCK TABLES", alias=administrator)
+        assert advanced.result(20)
 
 
 def test_a_session_that_ends_at_a_duplicate_is_an_outage(keys, rival):
