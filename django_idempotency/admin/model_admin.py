@@ -60,9 +60,10 @@ class IdempotentModelAdmin(_ModelAdmin):
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
 
-    def get_urls(self) -> list[URLPattern]:
+    @property
+    def urls(self) -> list[URLPattern]:
         self._validate_views()  # Again, because a decorator above admin.register changes the class after __init__.
-        return super().get_urls()
+        return super().urls
 
     def _validate_views(self) -> None:
         """:raises TypeError: code of the class that may check access would be skipped."""
@@ -76,7 +77,7 @@ class IdempotentModelAdmin(_ModelAdmin):
             if getattr_static(cls, name) is not view:
                 raise TypeError(
                     f"{cls.__qualname__}.{name} was replaced after the class was registered, and the new one would "
-                    "never run. Put decorators below @admin.register."
+                    "never run. Put decorators below @admin.register, and patch classes before the admin is loaded."
                 )
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
