@@ -179,9 +179,8 @@ class Guard:
                 # Not raised further, because an exception handler of the project could only make it less exact.
                 self._replacement = self._refuse(self._abandon(error))
                 return make_placeholder(self._replacement)
-            # A dispatch may call the handler for each item of a list. To undo this call would undo the earlier ones.
-            if not self._has_returned:
-                self._exception = error
+            self._exception = error
+            if not self._has_returned:  # Otherwise, it would undo the earlier call too. _finish decides about that.
                 self._exchange.undo(error)
             raise
         else:
@@ -219,6 +218,12 @@ class Guard:
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin."
             )
+        if self._has_returned and self._exception is not None:
+            # A dispatch may call the handler for each item of a list, and report that some of them have succeeded.
+            if response.status_code < 400:
+                self._exception = None
+            else:
+                self._exchange.undo(self._exception)
         if isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer):
             # The page has the user's name and a CSRF token, and rendering it queries the database. So Django renders it
             # after the commit, and a retry receives only the representation in it.

@@ -944,3 +944,22 @@ def test_an_invalid_item_of_a_list_does_not_undo_the_items_before_it(site, mode)
     first = site.send()
     assert_replays(site.send(), first)
     assert (first.json(), rows()) == ([201, 201, 400], 2)
+
+
+@pytest.mark.wide
+def test_a_refusal_after_a_preview_undoes_its_writes(site):
+    class WithPreview(APIView):
+        def dispatch(self, request):
+            super().dispatch(request, is_preview=True)
+            return super().dispatch(request, is_preview=False)
+
+        def post(self, request, is_preview):
+            if is_preview:
+                return Response()
+            effect()
+            raise api_exception(402)
+
+    site.add(type("Charges", (IdempotencyMixin, WithPreview), {}).as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, rows()) == (402, 0)
