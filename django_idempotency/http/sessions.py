@@ -86,7 +86,8 @@ class SessionKeeper:
         session = self._session
         if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and session.modified:
             with suppress(Exception):  # The middleware finds out too, and reports it.
-                if not session.is_empty():
+                # A cache would drop an expired session, and the middleware would then send 400.
+                if not session.is_empty() and session.get_expiry_age() > 0:
                     session.save()
 
     def leave(self) -> None:

@@ -7,10 +7,13 @@ from itertools import product
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib.sessions.middleware import SessionMiddleware
 from django.contrib.sessions.models import Session
 from django.http import HttpResponse
+from django.utils import timezone
 
 from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
 from example_project.payments.models import Transfer
 from tests.support.asgi import Visit
 from tests.support.async_urls import HALVES, WAYS
@@ -60,6 +63,21 @@ def test_what_a_view_writes_to_the_session_is_kept_if_the_client_hangs_up(pausin
         visit = asyncio.run(hang_up_at(pause, "checkout", "k"))
     assert (visit.status, left_by("k")) == (None, (0, ["sealed"]))
     assert [session.get_decoded() for session in Session.objects.all()] == [{"cart": []}]
+
+
+@pytest.mark.wide
+def test_a_view_may_let_its_session_in_a_cache_expire(settings, async_rf):
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+
+    @SessionMiddleware
+    @idempotent_view(scope=lambda request: "ann", endpoint="leave")
+    def leave(request):
+        request.session.create()
+        request.session.set_expiry(timezone.now())
+        return HttpResponse(status=201)
+
+    assert leave(async_rf.post("/", headers={"Idempotency-Key": "k"})).status_code == 201
+    assert IdempotencyKey.objects.get().state == "sealed"
 
 
 def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):
