@@ -148,7 +148,8 @@ def test_so_is_access_control_that_comes_after_the_registration(name, error):
     @method_decorator(permission_required("auth.view_permission"), name=name)
     @register(Group, site=other)
     class Groups(IdempotentModelAdmin):
-        pass
+        def get_urls(self):  # without super(), which must not skip the refusal
+            return [path("add/", self.add_view), path("<object_id>/change/", self.change_view)]
 
     with pytest.raises(TypeError, match=error):
         other.get_urls()

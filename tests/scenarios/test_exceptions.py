@@ -93,7 +93,9 @@ def test_a_conflict_that_says_when_to_come_again_leaves_the_key_free(site):
             return answers.pop(0)
 
     site.add(Charge.as_view())
-    assert [site.send().status_code, site.send().status_code] == [409, 201]
+    conflict, created = site.send(), site.send()
+    assert [conflict.status_code, created.status_code] == [409, 201]
+    assert_replays(site.send(), created)
 
 
 def test_a_decline_is_recorded_and_undone_on_every_database(site, other, in_atomic_requests, mode):
