@@ -13,7 +13,6 @@ from django.http import HttpResponse
 from django.utils import timezone
 
 from django_idempotency.http import idempotent_view
-from django_idempotency.models import IdempotencyKey
 from example_project.payments.models import Transfer
 from tests.support.asgi import Visit
 from tests.support.async_urls import HALVES, WAYS
@@ -77,7 +76,7 @@ def test_a_view_may_let_its_session_in_a_cache_expire(settings, async_rf):
         return HttpResponse(status=201)
 
     assert leave(async_rf.post("/", headers={"Idempotency-Key": "k"})).status_code == 201
-    assert IdempotencyKey.objects.get().state == "sealed"
+    assert states() == ["sealed"]
 
 
 def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):

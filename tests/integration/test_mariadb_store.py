@@ -17,7 +17,6 @@ from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction, LeaseLost, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
-from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimVersion, Sealing, Verdict
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import chunks, pruning
@@ -34,11 +33,6 @@ from tests.support.waiting import eventually
 pytestmark = [on_mariadb, pytest.mark.mariadb]
 
 WAITING = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query LIKE %s"
-
-
-def advance(keys, claim):
-    progress = Progress("payout", {})
-    return keys.store.advance(claim.id, claim.owner_token, progress, lease=60.0, stale_after=60.0, durable=True)
 
 
 @pytest.fixture
@@ -165,7 +159,7 @@ def test_a_table_that_a_backup_has_locked_is_an_outage(backend, begin, mode):
     begin(alias, mode, f"locked {mode}").abandon()
 
 
-@pytest.mark.parametrize("write", [Keys.seal, advance])
+@pytest.mark.parametrize("write", [Keys.seal, Keys.advance])
 def test_a_transaction_does_not_keep_its_rows_locked_until_a_backup_ends(backend, keys, write):
     """The backup may wait for a request that needs one of them, and all other writes wait for the backup."""
     lab, claim, administrator = backend.laboratory, keys.own(new_claim()), backend.laboratory.session()
@@ -184,7 +178,7 @@ def test_the_answer_of_a_call_waits_until_a_backup_ends(backend, keys):
     waited = "SELECT count(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for%%' AND time_ms > 1500"
     lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
     with Crowd(1) as crowd:
-        advanced = crowd.start(advance, keys, claim)
+        advanced = crowd.start(keys.advance, claim)
         try:
             eventually(lambda: advanced.done() or lab.ask(waited), "it has waited for longer than a transaction would")
         finally:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import timedelta
-from functools import partial
 from uuid import uuid4
 
 import psycopg
@@ -13,7 +12,6 @@ from django.db import DataError, Error, IntegrityError, InternalError, Operation
 from django.db.backends.postgresql.base import ServerBindingCursor
 
 from django_idempotency.claims import renewal
-from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import create_partitions, read_intervals
@@ -21,7 +19,7 @@ from django_idempotency.storage import leases
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.errors import sqlstate
 from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.keys import BEGUN, CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import doctor
 from tests.support.waiting import eventually
 
@@ -245,15 +243,14 @@ def test_a_serialization_failure_that_is_no_seal_does_not_keep_the_key_taken(sha
 @pytest.mark.parametrize("level", ["repeatable read", "serializable"])
 def test_a_renewal_does_not_keep_its_owner_from_recording_an_answer(shared_lab, crowd, owner, level):
     """Between the phases of an operation, the default of the server applies, whatever OPTIONS say."""
-    claim, progress = owner.own(new_claim()), Progress("payout", {})
+    claim = owner.own(new_claim())
     strict = Keys(shared_lab.session(server={"default_transaction_isolation": level}))
-    advance = partial(strict.store.advance, lease=60.0, stale_after=60.0, durable=True)
     with owner.atomic():
         leases.renew(connections[owner.alias], [(claim.id, claim.owner_token, 60.0)])
-        advanced = crowd.start(advance, claim.id, claim.owner_token, progress)
+        advanced = crowd.start(strict.advance, claim)
         shared_lab.until_waiting()
     assert advanced.result(PATIENT) is True
-    assert owner.store.find(claim.id).progress == progress
+    assert owner.store.find(claim.id).progress == BEGUN
 
 
 @pytest.mark.full
@@ -323,6 +320,7 @@ def test_a_row_that_moved_away_during_the_renewal_costs_the_others_nothing(owner
     monkeypatch.setattr(leases, "renew", meets_a_move)
     with own_connection(rival.alias) as connection:
         assert renewal._still_owned(connection, due) == {moving.id, staying.id}, "any conflict has this error"
+        assert renewal._still_owned(connection, due[:1]) == {moving.id}
     assert owner.store.find(staying.id).lease_left > 20
 
 

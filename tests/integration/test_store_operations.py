@@ -33,10 +33,8 @@ def progress(*steps):
     return Progress("payments.card_payment", PARAMETERS, steps)
 
 
-def advance(keys, claim, *steps, token=None, lease=30.0, stale_after=20.0, durable=True):
-    return keys.store.advance(
-        claim.id, token or claim.owner_token, progress(*steps), lease=lease, stale_after=stale_after, durable=durable
-    )
+def advance(keys, claim, *steps, **how):
+    return keys.advance(claim, progress(*steps), **how)
 
 
 def begun(keys, *steps, lease=30.0, **how):

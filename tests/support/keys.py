@@ -11,11 +11,13 @@ from uuid import UUID, uuid4
 from django.db import connections, transaction
 
 from django_idempotency.core.keys import record_id
+from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimAnswer, ClaimRow, IdempotencyMode, RecordedResponse, Sealing, Verdict
 from django_idempotency.storage import Store, store_for
 from django_idempotency.storage.round_trips import NestedSavepoint
 
 CREATED = RecordedResponse(201, (("Content-Type", "application/json"), ("Location", "/charges/7")), b'{"id": 7}')
+BEGUN = Progress("payout", {})
 
 
 def new_claim(**changes: Any) -> ClaimRow:
@@ -105,6 +107,21 @@ class Keys:
         assert record is not None
         with self.atomic():
             return self.store.take_over(replace(record, owner_token=seen.owner_token), claim)
+
+    def advance(
+        self,
+        claim: ClaimRow,
+        progress: Progress = BEGUN,
+        *,
+        token: UUID | None = None,
+        lease: float = 30.0,
+        stale_after: float = 20.0,
+        durable: bool = True,
+    ) -> bool:
+        owner_token = token or claim.owner_token
+        return self.store.advance(
+            claim.id, owner_token, progress, lease=lease, stale_after=stale_after, durable=durable
+        )
 
     def release(self, claim: ClaimRow, *, token: UUID | None = None) -> bool:
         return self.store.release(claim.id, token or claim.owner_token)
