@@ -80,7 +80,7 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__qualname__} is a viewset: inherit IdempotencyMixin instead.")
     if next(base for base in cls.__mro__ if "as_view" in vars(base)) is not APIView:
-        # The new view would silently lose the arguments that it has kept for itself, such as a required role.
+        # The new view would silently lose the arguments that as_view() has kept, such as a required role.
         raise TypeError(f"{cls.__qualname__} has an as_view() of its own: inherit IdempotencyMixin instead.")
     if _find_code(view) != _find_code(cls.as_view(**view.initkwargs)):
         # The new view would silently lose decorators such as login_required.
