@@ -8,10 +8,12 @@ edited: the next version of the function is a new file.
 from __future__ import annotations
 
 import json
+import math
+import string
 from functools import lru_cache, partial
 from typing import Any
 from uuid import UUID
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 from django.db import OperationalError, connections, transaction
 from django.utils.dateparse import parse_datetime
@@ -83,8 +85,11 @@ _BEFORE_SEAL = "idempotency_before_seal"
 # How often a statement is sent that meets a serialization failure each time.
 _TRIES = 20
 
-# Sessions whose transactions do not begin as READ COMMITTED. A claim finds out once for each session.
-_otherwise_isolated: WeakSet[Any] = WeakSet()
+# Whether the transactions of a session begin as READ COMMITTED. Each session is asked once.
+_reads_committed: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
+
+_MILLISECONDS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+_LONGEST_TIMEOUT = 2**31 - 1
 
 
 class PostgresStore:
@@ -115,6 +120,9 @@ class PostgresStore:
         # In autocommit, the statement is a transaction of its own. In most projects that is READ COMMITTED.
         answer = self.claim(claim)
         connection = connections[self.alias]
+        if connection.connection.isolation_level is None:
+            # OPTIONS sets no level, so transactions have that of this statement. This saves them the question.
+            _reads_committed[connection.connection] = answer.verdict is not Verdict.WRONG_ISOLATION
         if answer.verdict is not Verdict.WRONG_ISOLATION or connection.in_atomic_block:
             return answer
         with transaction.atomic(using=self.alias), connection.cursor() as cursor:
@@ -126,20 +134,37 @@ class PostgresStore:
         return (
             takes_several(connection)
             and not connection.in_atomic_block
-            and connection.connection not in _otherwise_isolated
+            and _reads_committed.get(connection.connection, True)
         )
 
     def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
         then = f"COMMIT AND CHAIN; {_LIMIT_SILENCE.format(silence)}"
         answer = self.claim(claim, then=then)
         if answer.verdict is Verdict.WRONG_ISOLATION:
-            _otherwise_isolated.add(connections[self.alias].connection)
+            _reads_committed[connections[self.alias].connection] = False
         return answer
 
     def watch_transaction(self, seconds: float) -> int | None:
-        may_begin = not connections[self.alias].execute_wrappers
+        driver = connections[self.alias].connection
+        if driver not in _reads_committed:
+            _reads_committed[driver] = self._first_row("SHOW transaction_isolation")[0] == "read committed"
+        if _reads_committed[driver]:
+            return int(self._first_row(_LIMIT_SILENCE.format(seconds))[0])
+        self._limit_silence_without_query(seconds)
+        return None  # Leases are not renewed at this level, so nobody looks for the session.
+
+    def _limit_silence_without_query(self, seconds: float) -> None:
+        """Do what ``sql/limit_silence_v1.sql`` does. A query would fix the snapshot before the view has its locks."""
+        (shown,) = self._first_row("SHOW idle_in_transaction_session_timeout")
+        present = int(shown.rstrip(string.ascii_letters)) * _MILLISECONDS[shown.lstrip(string.digits)]
+        limit = min(math.ceil(seconds * 1000), present or _LONGEST_TIMEOUT)
+        with connections[self.alias].cursor() as cursor:
+            cursor.execute(f"SET LOCAL idle_in_transaction_session_timeout = {limit}")
+
+    def _first_row(self, statement: str) -> Any:
+        """Return the only row of a statement that may be the first of its transaction."""
         # Without arguments, because a cursor that binds them on the server takes only one statement.
-        return int(self._row(_LIMIT_SILENCE.format(seconds), None, may_begin=may_begin)[0])
+        return self._row(statement, None, may_begin=not connections[self.alias].execute_wrappers)
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         arguments = (

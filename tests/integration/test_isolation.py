@@ -70,6 +70,33 @@ def test_leased_runs_and_the_effect_keeps_the_level_of_the_project(lab, request_
     assert request_on(rival).response == CREATED
 
 
+@pytest.mark.parametrize(("level", "where"), [("repeatable read", "server"), ("serializable", "options")])
+@pytest.mark.parametrize("mode", [IdempotencyMode.LEASED, IdempotencyMode.PHASED])
+def test_an_effect_that_locks_a_table_sees_what_was_committed_before_its_lock(lab, request_on, mode, level, where):
+    lab.do("CREATE TABLE withdrawal (n int)")
+    alias = strict_session(lab, level, where)
+    claim = request_on(alias, mode=mode)
+    with transaction.atomic(alias):
+        if mode is IdempotencyMode.PHASED:
+            claim.watch_transaction()
+        lab.do("INSERT INTO withdrawal VALUES (1)")
+        lab.do("LOCK TABLE withdrawal", alias=alias)
+        seen = lab.ask("SELECT count(*) FROM withdrawal", alias=alias)
+    claim.abandon()
+    assert seen == 1
+
+
+@pytest.mark.parametrize(("of_server", "limit"), [("0", "90s"), ("1500ms", "1500ms"), ("1min", "1min"), ("1d", "90s")])
+def test_silence_is_limited_at_a_stricter_level_too(lab, of_server, limit):
+    show = "SHOW idle_in_transaction_session_timeout"
+    keys = Keys(strict_session(lab, "repeatable read", "server"))
+    lab.do(f"SET idle_in_transaction_session_timeout = '{of_server}'", alias=keys.alias)
+    with keys.atomic():
+        keys.store.watch_transaction(90)
+        assert lab.ask(show, alias=keys.alias) == limit
+    assert lab.ask(show, alias=keys.alias) == of_server
+
+
 def test_an_owner_that_was_taken_over_loses_all_it_wrote(lab, request_on):
     lab.do("CREATE TABLE effect (n int)")
     alias = strict_session(lab, "repeatable read", "server")
