@@ -75,12 +75,10 @@ class Guard:
         """The names of the view's attributes that this guard has replaced."""
         self._before = vars(view).copy()
         """The attributes of the view. In a local variable, reports of errors would show them."""
-        self._was_reached = False
-        """Whether a handler was called. The key is claimed once, even if a ``dispatch`` calls a second handler."""
+        self._calls = 0
+        """How often a handler was called. A ``dispatch`` may call one for each item of a list."""
         self._is_running = False
         """Whether a handler is running now."""
-        self._has_returned = False
-        """Whether a handler has returned a response."""
         self._has_failed = False
         """Whether the view has made its response of an exception. Some projects send each error with status 200."""
         self._replacement: HttpResponse | None = None
@@ -136,7 +134,7 @@ class Guard:
         def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
             if is_out_of_reach(exc) and self._find_unclaimed():
                 raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
-            if isinstance(exc, UnreadablePostError) and not self._was_reached:
+            if isinstance(exc, UnreadablePostError) and not self._calls:
                 exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
             return handle_exception(exc, *args, **kwargs)
@@ -162,17 +160,17 @@ class Guard:
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
         request = args[0] if args else self._view.request
-        policy = None if self._was_reached else find_policy(self._view, method, handler, request)
-        self._was_reached = self._is_running = True
-        self._exception = None
+        policy = find_policy(self._view, method, handler, request)
+        self._calls += 1
+        self._is_running, self._exception = True, None
         try:
             if policy is None:
                 stop_keeping(self._request)
-            else:
+            elif not self._exchange.is_in_charge:  # Otherwise, an earlier call has dealt with the key.
                 self._replacement = self._exchange.admit(_ViewSource(self._view, request, policy, method, handler))
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
-            response = handler(*args, **kwargs)
+            return handler(*args, **kwargs)
         except Exception as error:
             self._exchange.note_raised(error)
             if self._exchange.is_refusal(error):
@@ -180,12 +178,9 @@ class Guard:
                 self._replacement = self._refuse(self._abandon(error))
                 return make_placeholder(self._replacement)
             self._exception = error
-            if not self._has_returned:  # Otherwise, it would undo the earlier call too. _finish decides about that.
+            if self._calls == 1:  # Otherwise, it would undo what came before this call too. _finish decides about that.
                 self._exchange.undo(error)
             raise
-        else:
-            self._has_returned = True
-            return response
         finally:
             self._is_running = False
             self._exchange.keep_resets()
@@ -200,7 +195,7 @@ class Guard:
 
     def _find_unclaimed(self) -> str | None:
         """Return the endpoint if the request needs its key claimed, and reached no handler that would have done so."""
-        if self._was_reached or not has_key(self._request, elsewhere=self._key_elsewhere):
+        if self._calls or not has_key(self._request, elsewhere=self._key_elsewhere):
             return None
         method = self._method
         try:
@@ -218,7 +213,7 @@ class Guard:
                 f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin."
             )
-        if self._has_returned and self._exception is not None:
+        if self._calls > 1 and self._exception is not None:
             # A dispatch may call the handler for each item of a list, and report that some of them have succeeded.
             if response.status_code < 400:
                 self._exception = None

@@ -107,7 +107,7 @@ class Exchange:
         self._unprotected: tuple[RequestOutcome, str] | None = None
         """The outcome and the endpoint to report if the request runs without a claim."""
         self._session = SessionKeeper(request)
-        self._is_in_charge = False
+        self.is_in_charge = False
         """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
         self._of_function: Callable[[], Exception | None] = lambda: None
         """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
@@ -127,15 +127,15 @@ class Exchange:
 
         :raises IdempotencyError: the request is refused. The handler must not run.
         """
-        self._is_in_charge = True
+        self.is_in_charge = True
         try:
             with keep_place(self._request, source.request):
                 request = self._read(source)
             stop_keeping(self._request)
-            self._is_in_charge = request is not None
+            self.is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)
         finally:
-            if self._is_in_charge and self._claim is None:
+            if self.is_in_charge and self._claim is None:
                 self._hide_fields()
 
     def _hide_fields(self) -> None:
@@ -159,11 +159,11 @@ class Exchange:
             if not (is_out_of_reach(error) and (endpoint := find_unclaimed())):
                 raise
             report(RequestOutcome.UNAVAILABLE, endpoint)
-            self._is_in_charge = True
+            self.is_in_charge = True
             self._hide_fields()
             raise report_outage(error) from error
         except IdempotencyError as error:  # The authentication may call a function under once.
-            self._is_in_charge = self._is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
+            self.is_in_charge = self.is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
             raise
 
     def note_raised(self, error: Exception) -> None:
@@ -177,7 +177,7 @@ class Exchange:
 
     def is_refusal(self, error: Exception) -> TypeGuard[IdempotencyError]:
         """Return ``True`` if the client must get ``error`` as a problem, ``False`` if it is left to the project."""
-        return self._is_in_charge and isinstance(error, IdempotencyError) and error is not self._of_function()
+        return self.is_in_charge and isinstance(error, IdempotencyError) and error is not self._of_function()
 
     def _read(self, source: KeySource) -> KeyedRequest | None:
         """Return the request with its key, or None if it runs without a claim."""
@@ -316,14 +316,14 @@ class Exchange:
             error = better
             raise
         finally:
-            if self._is_in_charge and _has_failed(error):
+            if self.is_in_charge and _has_failed(error):
                 # We make a response of this error, so Django would commit. But the client repeats the request, and with
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()
                 self._session.leave_if_undone()
-            if self._is_in_charge and isinstance(error, LeaseLost | InProgress | Held):
+            if self.is_in_charge and isinstance(error, LeaseLost | InProgress | Held):
                 self._session.leave()  # The retry needs it as it was, such as with its cart.
-            if self._is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
+            if self.is_in_charge and isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict):
                 self._session.leave_in_outage()
             self._report_unprotected(report)
 

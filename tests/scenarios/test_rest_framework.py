@@ -919,31 +919,63 @@ def test_a_wrong_schema_class_fails_only_the_schema(site, settings, schema, erro
         view.cls().schema  # noqa: B018
 
 
+class ItemByItem(APIView):
+    """Calls a handler for each item, and writes a row of its own for each invalid one."""
+
+    def dispatch(self, request):
+        statuses = []
+        for method, is_valid in json.loads(request.body):
+            request.method = method
+            response = super().dispatch(request, is_valid)
+            statuses.append(response.status_code)
+            if response.status_code == 400:
+                effect()
+        response.data, response.status_code = statuses, 207
+        return response
+
+    def post(self, request, is_valid):
+        if not is_valid:
+            raise ValidationError
+        effect()
+        return Response(status=201)
+
+    def put(self, request, is_valid):
+        return Response()
+
+
 @pytest.mark.wide
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
-def test_an_invalid_item_of_a_list_does_not_undo_the_items_before_it(site, mode):
-    class ItemByItem(APIView):
-        def dispatch(self, request):
-            statuses = []
-            for is_valid in (True, True, False):
-                response = super().dispatch(request, is_valid)
-                statuses.append(response.status_code)
-            response.data, response.status_code = statuses, 207
-            return response
-
-        def post(self, request, is_valid):
-            if not is_valid:
-                raise ValidationError
-            effect()
-            return Response(status=201)
-
+@pytest.mark.parametrize("are_valid", [(True, True, False), (False, False, False)], ids=["last", "all"])
+def test_an_invalid_item_of_a_list_does_not_undo_the_writes_before_it(site, mode, are_valid):
     class Charges(IdempotencyMixin, ItemByItem):
         idempotency_policy = IdempotencyPolicy(mode=mode)
 
     site.add(Charges.as_view())
-    first = site.send()
-    assert_replays(site.send(), first)
-    assert (first.json(), rows()) == ([201, 201, 400], 2)
+    items = [("POST", each) for each in are_valid]
+    first = site.send(body=items)
+    assert_replays(site.send(body=items), first)
+    assert (first.json(), rows()) == ([201 if each else 400 for each in are_valid], 3)
+
+
+@pytest.mark.wide
+def test_an_item_of_a_list_is_protected_after_one_that_is_not(site):
+    site.add(type("Charges", (IdempotencyMixin, ItemByItem), {}).as_view())
+    items = [("PUT", True), ("POST", True)]
+    first = site.send(body=items)
+    assert_replays(site.send(body=items), first)
+    assert (first.json(), rows()) == ([200, 201], 1)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("key", ["a-key", None])
+def test_a_marked_handler_runs_for_each_item_of_a_list(site, key):
+    class Charges(IdempotencyMixin, ItemByItem):
+        @idempotent(required=False)
+        def post(self, request, is_valid):
+            return super().post(request, is_valid)
+
+    site.add(Charges.as_view())
+    assert (site.send(key, [("POST", True)] * 2).json(), rows()) == ([201, 201], 2)
 
 
 @pytest.mark.wide
