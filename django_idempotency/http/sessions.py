@@ -20,6 +20,7 @@ from django.http import HttpRequest
 
 from ..core.contexts import contextmanager
 from ..storage.errors import transient_cause
+from ..storage.mariadb import give_way_to_backups
 from ..storage.transactions import cannot_commit
 
 
@@ -125,7 +126,7 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
     """
     row = session.model.objects.filter(pk=session.session_key).values("pk")
     try:
-        with transaction.atomic(using=alias):
+        with transaction.atomic(using=alias), connections[alias].execute_wrapper(give_way_to_backups):
             if row.select_for_update(skip_locked=True):
                 session.save()
     except Exception as error:

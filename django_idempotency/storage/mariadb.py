@@ -98,13 +98,13 @@ class MariaDBStore(PortableStore):
     def seal(
         self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
     ) -> Sealing:
-        with connections[self.alias].execute_wrapper(_give_way_to_backups):
+        with connections[self.alias].execute_wrapper(give_way_to_backups):
             return super().seal(id, owner_token, response, retention=retention, lease=lease, durable=durable)
 
     def advance(
         self, id: UUID, owner_token: UUID, progress: Progress, *, lease: float, stale_after: float, durable: bool
     ) -> bool:
-        with connections[self.alias].execute_wrapper(_give_way_to_backups):
+        with connections[self.alias].execute_wrapper(give_way_to_backups):
             return super().advance(id, owner_token, progress, lease=lease, stale_after=stale_after, durable=durable)
 
     def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
@@ -147,13 +147,14 @@ def _waiting_at_most(seconds: float) -> Callable[..., Any]:
     return execute_limited
 
 
-def _give_way_to_backups(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
+def give_way_to_backups(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
     """Do not wait long for the lock of a backup, while a transaction keeps the rows of the project locked.
 
     The backup may wait for a request that waits for such a row. MariaDB does not see that deadlock, and all writes on
     the server would stop. Outside a transaction, the statement may have the answer of a call, and must wait.
     """
-    if context["connection"].in_atomic_block and _WAITS.match(sql):
+    connection = context["connection"]
+    if connection.vendor == "mysql" and connection.in_atomic_block and _WAITS.match(sql):
         sql = f"SET STATEMENT lock_wait_timeout = 1 FOR {sql}"
     return execute(sql, params, many, context)
 

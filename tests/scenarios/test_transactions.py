@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
+import time
 from functools import partial
 from unittest.mock import Mock
 from uuid import uuid4
@@ -1019,6 +1020,26 @@ class TestSessions:
         with own_connection("default") as other, CaptureQueriesContext(connection) as sent:
             assert site.send().status_code == 201
         assert sum(query["sql"].startswith('UPDATE "django_session"') for query in sent) == 1  # by the middleware
+        assert site.client("ann").session["cart"] == "empty"
+
+    @pytest.mark.mariadb
+    def test_nor_for_one_that_a_backup_has_locked(self, site, settings):
+        """The backup may wait for a request that waits for a row of this one."""
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+
+        def order(call):
+            call.django_request.session["cart"] = "empty"
+            backup.cursor().execute("LOCK TABLES django_session READ")
+            transaction.on_commit(backup.close)
+            return Reply(201)
+
+        site.add(function(Handling(order), {}))
+        site.client("ann")
+        connection.cursor().execute("SET lock_wait_timeout = 30")
+        began = time.monotonic()
+        with own_connection("default") as backup, contextlib.closing(connection):
+            assert site.send().status_code == 201
+        assert time.monotonic() - began < 20
         assert site.client("ann").session["cart"] == "empty"
 
     @pytest.mark.mariadb
