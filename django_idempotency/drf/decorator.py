@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial, update_wrapper, wraps
 from inspect import unwrap
-from typing import Any, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction
 from rest_framework.views import APIView
@@ -79,9 +79,10 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
         raise TypeError(f"{cls.__qualname__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__qualname__} is a viewset: inherit IdempotencyMixin instead.")
-    if next(base for base in cls.__mro__ if "as_view" in vars(base)) is not APIView:
-        # The new view would silently lose the arguments that as_view() has kept, such as a required role.
-        raise TypeError(f"{cls.__qualname__} has an as_view() of its own: inherit IdempotencyMixin instead.")
+    for name in ("as_view", "__init_subclass__"):
+        if next(base for base in cls.__mro__ if name in vars(base)) not in (APIView, Generic, object):
+            # The new view would silently lose the arguments that this method has kept, such as a required role.
+            raise TypeError(f"{cls.__qualname__} has an {name}() of its own: inherit IdempotencyMixin instead.")
     if _find_code(view) != _find_code(cls.as_view(**view.initkwargs)):
         # The new view would silently lose decorators such as login_required.
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")

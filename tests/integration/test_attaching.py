@@ -79,6 +79,18 @@ def test_a_class_whose_as_view_may_have_taken_arguments_of_its_own_is_refused():
         idempotent(Pay.as_view(role="cashier"))
 
 
+def test_so_is_one_that_may_have_taken_keywords_of_the_class():
+    class Restricted(APIView):
+        def __init_subclass__(cls, role=None):
+            cls.role = role
+
+    class Pay(Restricted, role="cashier"):
+        pass
+
+    with pytest.raises(TypeError, match=r"__init_subclass__.*inherit IdempotencyMixin"):
+        idempotent(Pay.as_view())
+
+
 def test_a_class_whose_dispatch_is_decorated_is_still_made_anew_as_it_was():
     @method_decorator(polite, name="dispatch")
     class Pay(APIView):
