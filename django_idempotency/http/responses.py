@@ -10,7 +10,7 @@ import json
 import logging
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from io import BytesIO
 from itertools import chain
 from typing import Any, cast
@@ -299,8 +299,9 @@ def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
 
 
 def _members(value: Any) -> Iterable[Any]:
-    if _is_a(Mapping, value):
-        return list(type(value).values(value))  # If its items are attributes too, one may hide the method.
+    if _is_a(dict, value):
+        # Only what is stored. Another mapping, or a method of a subclass, may compute values that no template needs.
+        return list(dict.values(value))
     return value if _is_a((list, tuple), value) else ()
 
 

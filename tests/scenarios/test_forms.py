@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import UserDict
 from urllib.parse import urlencode
 
 import pytest
@@ -343,6 +344,18 @@ def test_a_page_may_show_a_dictionary_whose_items_are_attributes(site):
     chart.__dict__ = chart
     site.add(idempotent_view(endpoint="chart")(lambda request: page(request, None, chart=chart)))
     assert site.send().status_code == 200
+
+
+@pytest.mark.wide
+def test_a_page_may_have_a_mapping_that_computes_its_values(site):
+    class Rates(UserDict):
+        def __getitem__(self, currency):
+            raise ConnectionError
+
+    site.add(idempotent_view(endpoint="rates")(lambda request: page(request, None, rates=Rates(EUR=None))))
+    first = site.send()
+    assert first.status_code == 200
+    assert_replays(site.send(), first)
 
 
 def test_a_page_may_show_a_tree_whose_branches_know_their_parent(site):
