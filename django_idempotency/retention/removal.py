@@ -36,7 +36,7 @@ ORDER BY a.xact_start LIMIT 1
 def begin(connection: BaseDatabaseWrapper, *, patience: timedelta) -> bool:
     """Prepare the pruner's own connection.
 
-    :param patience: how long a DETACH may wait, whatever the role's ``statement_timeout``. It blocks nobody meanwhile.
+    :param patience: how long a DETACH may wait, whatever the role's ``statement_timeout``.
     :returns: ``True`` if no other pruner is at work, ``False`` otherwise.
     """
     with connection.cursor() as cursor:
@@ -104,7 +104,7 @@ def mark(connection: BaseDatabaseWrapper, name: str) -> None:
 def detach(connection: BaseDatabaseWrapper, name: str) -> None:
     """Mark a partition and detach it.
 
-    This waits for all transactions that have used the table, and blocks none. If it is interrupted, call ``finalize``.
+    This waits for all transactions that have used the table. If it is interrupted, call ``finalize``.
     """
     mark(connection, name)
     try:
