@@ -6,6 +6,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from django.conf import settings
@@ -87,9 +88,8 @@ class SessionKeeper:
         session = self._session
         if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and session.modified:
             with suppress(Exception):  # The middleware finds out too, and reports it.
-                # A cache would drop an expired session, and the middleware would then send 400.
-                if not session.is_empty() and session.get_expiry_age() > 0:
-                    session.save()
+                if not session.is_empty():
+                    _save_ahead(session)
 
     def leave(self) -> None:
         """Do not save the session as this request has read it.
@@ -132,6 +132,13 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
     except Exception as error:
         if transient_cause(error) and cannot_commit(connections[alias]):
             raise
+
+
+def _save_ahead(session: SessionBase) -> None:
+    session.save()
+    if isinstance(session, cache.SessionStore) and session.get_expiry_age() <= 0:
+        # The cache has dropped it. SessionMiddleware would take that for a logout elsewhere, and send 400.
+        vars(session)["save"] = partial(session.save, must_create=True)
 
 
 def _may_have_row(session: object) -> bool:

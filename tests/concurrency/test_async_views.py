@@ -68,14 +68,20 @@ def test_what_a_view_writes_to_the_session_is_kept_if_the_client_hangs_up(pausin
 def test_a_view_may_let_its_session_in_a_cache_expire(settings, async_rf):
     settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
 
-    @SessionMiddleware
     @idempotent_view(scope=lambda request: "ann", endpoint="leave")
     def leave(request):
         request.session.create()
         request.session.set_expiry(timezone.now())
         return HttpResponse(status=201)
 
-    assert leave(async_rf.post("/", headers={"Idempotency-Key": "k"})).status_code == 201
+    def before_middleware(request):
+        response = leave(request)
+        assert not request.session.exists(request.session.session_key), "a hang-up would leave it valid"
+        return response
+
+    response = SessionMiddleware(before_middleware)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
+    assert response.status_code == 201
+    assert response.cookies[settings.SESSION_COOKIE_NAME]["max-age"] <= 0
     assert states() == ["sealed"]
 
 
