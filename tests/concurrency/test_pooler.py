@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from functools import partial
+from uuid import uuid4
 
 import pytest
 from django.db import connection, connections
+from django.db.backends.signals import connection_created
 
+from django_idempotency.claims import renewal
 from django_idempotency.core.errors import StoreUnavailable, TransactionConflict
 from django_idempotency.functions import once
+from django_idempotency.monitoring import counting
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
-from django_idempotency.storage import connecting
+from django_idempotency.storage import connecting, store_for
 from django_idempotency.storage.connecting import background_connection, own_connection
 from django_idempotency.storage.transactions import transaction_on
 from tests.support.calls import ask
@@ -116,6 +120,26 @@ def test_a_process_has_one_connection_for_its_background_work(crowd):
 
     crowd.at_once(4, work)
     assert most == [1] * 4
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("work", ["renewal", "counts"])
+def test_renewals_and_counts_take_turns_for_that_connection(committed, work):
+    def note(**_):
+        had_turn.append(connecting._in_background().locked())
+
+    had_turn = []
+    connection_created.connect(note)
+    try:
+        if work == "counts":
+            counting._write({(1, "a", "new"): 1})
+        elif store_for("default").renews_leases:
+            renewal._Renewer()._renew("default", [renewal.Renewal("default", uuid4(), uuid4(), lease=30)])
+        else:
+            pytest.skip("nothing is renewed here")
+    finally:
+        connection_created.disconnect(note)
+    assert had_turn == [True]
 
 
 def test_background_work_that_hangs_keeps_no_lease_from_being_renewed(crowd, monkeypatch):
