@@ -174,6 +174,24 @@ def test_hooks_run_though_a_log_handler_fails_behind_the_commit(site, mode, brea
     assert ran == ["hook"]
 
 
+@pytest.mark.wide
+def test_a_log_handler_that_fails_at_the_commit_of_another_database_is_no_success(
+    site, in_atomic_requests, other, mode, caplog, monkeypatch
+):
+    def emit(record):
+        if handler.entered and getattr(record, "sql", None) == "COMMIT":
+            marks_for_rollback()
+
+    in_atomic_requests(True, other)
+    handler = Handling(answers())
+    site.add(WAYS["function"](handler, {"mode": mode}))
+    caplog.set_level(logging.DEBUG, "django.db.backends")
+    monkeypatch.setattr(caplog.handler, "emit", emit)
+    with CaptureQueriesContext(connections[other]):  # which has its COMMIT logged, as DEBUG does
+        assert problem(site.send()) == "broken-transaction"
+    assert (rows(), records()) == (0, 0)
+
+
 def finishes(site):
     name = "scenarios.after_the_seal"
     registry.pop(name, None)

@@ -198,6 +198,20 @@ def test_the_browsable_api_is_no_such_page(site):
     assert (site.send().status_code, records()) == (200, 1)
 
 
+@pytest.mark.wide
+def test_a_page_whose_form_is_valid_is_recorded_although_nothing_was_written(site):
+    """The view may have sent a mail."""
+
+    def order(request):
+        form = Order(request.POST)
+        assert form.is_valid()
+        return page(request, form)
+
+    site.add(idempotent_view(endpoint="order")(order))
+    first = site.send(body=b"amount=10", content_type=FORM)
+    assert_replays(site.send(body=b"amount=10", content_type=FORM), first)
+
+
 def test_a_page_that_has_saved_something_is_recorded_whatever_else_is_on_it(site, mode):
     """Such as another form, which the user has not filled in. To release the key would undo what was saved."""
     if connection.vendor != "postgresql":
