@@ -132,6 +132,13 @@ class TestWho:
 
 @pytest.mark.django_db
 class TestWhatIsShown:
+    @pytest.mark.wide
+    def test_a_decision_shows_only_the_beginning_of_a_caller_that_may_be_a_credential(self, person):
+        key = idle(scope="session:a1b2c3d4e5f6a1b2c3d4e5f6 shop.views.pay:POST")
+        page = person.get(page_of(key, "release")).content.decode()
+        assert "session:a1b2c3d4…" in page
+        assert "a1b2c3d4e5f6" not in page
+
     def test_how_far_it_came_what_went_out_and_why_it_is_held(self, person, outside):
         key = held(number=471147114711)
         (derived,) = outside.sent

@@ -143,6 +143,13 @@ class TestSearch:
         assert "Whose is it?" in text(page)
         assert all(page_of(key) in page.content.decode() for key in keys)
 
+    def test_a_caller_among_them_that_may_be_a_credential_is_not_shown_whole(self, support):
+        for digit in "12":
+            claim(key="order-7", scope=f"session:a1b2c3d4e5f6a1b2c3d4e5f{digit} a.view:POST")
+        page = find(support, "order-7").content.decode()
+        assert "session:a1b2c3d4…" in page
+        assert "a1b2c3d4e5f6" not in page
+
     def test_a_database_that_is_down_is_no_missing_record(self, support, alice, lab, settings):
         key = answered(alice)
         settings.IDEMPOTENCY = dict.fromkeys(("DATABASES", "ADMIN_DATABASES"), ("default", lab.session(PORT="1")))

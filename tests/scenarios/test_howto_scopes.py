@@ -141,6 +141,16 @@ def test_each_visitor_who_has_seen_the_form_is_a_caller(site, templates):
     assert (site.send(user=None).status_code, rows()) == (201, 2)
 
 
+def test_the_scope_of_a_visitor_lets_nobody_into_their_session(site, templates):
+    templates["reservation.html"] = ""
+    guide = run_recipe("scopes.md", "def by_visitor")
+    site.add(idempotent_view(endpoint="reserve", scope=guide.by_visitor)(lambda request: HttpResponse(status=201)))
+    site.add(guide.show_form, "form")
+    session_key = site.client(None).get("/form/").cookies["sessionid"].value
+    site.send(user=None)
+    assert session_key not in IdempotencyKey.objects.get().scope
+
+
 def test_a_view_that_was_renamed_finds_the_records_of_its_former_name(site):
     former = run_recipe("api-views.md", "class TransferView").ChargeViewSet
     serve(site, former, __module__=former.__module__)
