@@ -6,6 +6,7 @@ import gzip
 import io
 import logging
 import random
+import tracemalloc
 
 import pytest
 from django.core.signals import request_finished
@@ -288,6 +289,18 @@ def test_a_body_that_would_fill_the_memory_is_sent_as_it_was():
     response = HttpResponse(gzip.compress(bytes(2**20 + 1)), headers={"Content-Encoding": "gzip"})
     replayed = again(response, accept_encoding="identity", max_response_bytes=2**20)
     assert (replayed.content, replayed["Content-Encoding"]) == (response.content, "gzip")
+
+
+@pytest.mark.wide
+def test_such_a_body_is_not_unpacked_to_find_that_out():
+    response = HttpResponse(gzip.compress(bytes(2**20)) * 32, headers={"Content-Encoding": "gzip"})
+    tracemalloc.start()
+    try:
+        assert again(response, accept_encoding="identity", max_response_bytes=2**20).content == response.content
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 8 * 2**20
 
 
 def test_other_encodings_are_left_alone():
