@@ -24,7 +24,7 @@ from django.urls import (
 )
 from django.urls.converters import IntConverter, StringConverter
 
-from django_idempotency import FingerprintRules
+from django_idempotency import FingerprintRules, scopes
 from django_idempotency.http import idempotent_view, requests
 from django_idempotency.scopes import GENERIC, by_credential
 from tests.support.multipart import multipart
@@ -129,6 +129,16 @@ def test_whatever_the_url_says_counts(site, settings, way, route):
     assert handler.entered == 1
 
 
+@pytest.mark.wide
+def test_a_positional_argument_counts_although_the_path_is_the_same(site):
+    """A decorator may look up the account that "me" stands for."""
+    accounts = ["1", "2"]
+    view = viewset(None, {}, create=lambda self, request, account: HttpResponse(account, status=201))
+    site.add(lambda request: view(request, accounts.pop(0)))
+    assert site.send().status_code == 201
+    assert problem(site.send()) == "key-reused"
+
+
 def test_a_country_in_the_path_is_no_language(site, settings):
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, "django.middleware.locale.LocaleMiddleware"]
     view = function(Handling(answers()), {})
@@ -156,6 +166,14 @@ def test_a_view_that_another_one_calls_counts_by_its_path(site):
     first, other, again = (view(RequestFactory().post(to, headers={KEY: "a-key"})) for to in ("/a/", "/b/", "/a/"))
     assert (other.status_code, again.content) == (422, first.content)
     assert handler.entered == 1
+
+
+@pytest.mark.wide
+def test_by_default_a_client_finds_its_record_at_another_host(site, settings):
+    settings.ALLOWED_HOSTS = ["*"]
+    site.add(viewset(Handling(answers()), {}))
+    first = site.send(headers={"Host": "api.example"})
+    assert_replays(site.send(headers={"Host": "fallback.example"}), first)
 
 
 def test_a_host_is_the_one_that_the_client_asked(site, settings):
@@ -304,6 +322,22 @@ def test_a_new_user_with_the_id_of_a_deleted_one_gets_no_answer_that_the_deletio
     # The session of the client has the id alone.
     assert problem(site.send()) == "response-not-stored"
     assert handler.entered == 1
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("way", [viewset, function])
+def test_a_request_warns_if_the_api_keys_of_its_user_share_a_scope(site, caplog, way):
+    def with_api_key(request):
+        request.auth = "sk_live"
+        return view(request)
+
+    authentication = type("ApiKey", (), {"authenticate": lambda self, request: (request._request.user, "sk_live")})
+    members = {"authentication_classes": [authentication]} if way is viewset else {}
+    view = way(Handling(answers()), {}, **members)
+    site.add(with_api_key)
+    scopes._warn_if_shared.cache_clear()
+    assert site.send().status_code == 201
+    assert "by_credential" in caplog.text
 
 
 def test_a_converter_of_another_url_may_raise_http404(site):

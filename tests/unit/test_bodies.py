@@ -292,6 +292,14 @@ def sent(request):
 USUAL = ([("title", "a")], [("page", b"%PDF-1")])
 
 
+@pytest.mark.wide
+def test_the_charset_of_a_file_counts_if_django_has_parsed_the_form():
+    kinds = ("text/plain", "text/plain; charset=utf-7")
+    one, other = (post(*multipart(files=[("page", "page.txt", kind, b"+ADE-")])) for kind in kinds)
+    assert (one.FILES["page"].charset, other.FILES["page"].charset) == (None, b"utf-7")
+    assert print_of(one) != print_of(other)
+
+
 def test_an_upload_counts_by_content_and_not_by_boundary(sent):
     request = sent(*USUAL)
     assert print_of(request) == print_of(sent(*USUAL))
