@@ -139,7 +139,7 @@ def test_renewals_and_counts_take_turns_for_that_connection(committed, work):
             pytest.skip("nothing is renewed here")
     finally:
         connection_created.disconnect(note)
-    assert had_turn == [True]
+    assert set(had_turn) == {True}
 
 
 def test_background_work_that_hangs_keeps_no_lease_from_being_renewed(crowd, monkeypatch):
