@@ -75,7 +75,7 @@ class SessionKeeper:
         """
         session = self._session
         # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
-        is_changed = type(session) is SessionStore and session.modified and session.session_key
+        is_changed = type(session) is SessionStore and _may_be_changed(session) and session.session_key
         if is_changed and connections[alias := router.db_for_write(session.model)].in_atomic_block:
             _save_unless_locked(session, alias)
 
@@ -86,7 +86,7 @@ class SessionKeeper:
         click. The second request gets the recorded response, so no view would change the session any more.
         """
         session = self._session
-        if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and session.modified:
+        if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and _may_be_changed(session):
             with suppress(Exception):  # The middleware finds out too, and reports it.
                 if not session.is_empty():
                     _save_ahead(session)
@@ -117,6 +117,11 @@ class SessionKeeper:
         with suppress(DatabaseFailure):  # The middleware finds out too, and reports it.
             if isinstance(session, SessionStore) and session.modified and _has_lost_row(session):
                 _prevent_saving(session)
+
+
+def _may_be_changed(session: SessionBase) -> bool:
+    # With this setting, a view may change a value in place, which the session does not notice.
+    return session.modified or (settings.SESSION_SAVE_EVERY_REQUEST and session.accessed)
 
 
 def _save_unless_locked(session: SessionStore, alias: str) -> None:

@@ -7,6 +7,7 @@ import itertools
 import os
 import time
 from functools import partial
+from importlib import import_module
 from unittest.mock import Mock
 from uuid import uuid4
 
@@ -1002,6 +1003,26 @@ class TestSessions:
         site.add(function(Handling(order), {"mode": mode}))
         assert site.send().status_code == 201
         assert seen == ["empty"]
+
+    @pytest.mark.wide
+    @pytest.mark.parametrize(("engine", "factory"), [("db", "rf"), ("cache", "async_rf")])
+    def test_a_change_in_place_waits_for_no_middleware_if_each_request_saves(self, request, settings, engine, factory):
+        settings.SESSION_ENGINE = f"django.contrib.sessions.backends.{engine}"
+        settings.SESSION_SAVE_EVERY_REQUEST = True
+        store = import_module(settings.SESSION_ENGINE).SessionStore
+        earlier = store()
+        earlier["cart"] = ["book"]
+        earlier.save()
+
+        @idempotent_view(scope=lambda request: "ann", endpoint="order")
+        def order(request):
+            request.session["cart"].clear()
+            return JsonResponse({}, status=201)
+
+        sent = request.getfixturevalue(factory).post("/", headers={"Idempotency-Key": "k"})
+        sent.session = store(earlier.session_key)
+        assert order(sent).status_code == 201
+        assert store(earlier.session_key)["cart"] == []
 
     @postgres_only
     def test_the_seal_does_not_wait_for_a_session_that_another_request_has_locked(self, site, settings):
