@@ -4,15 +4,15 @@ comes."""
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 from django.conf import settings
 from django.contrib.auth import SESSION_KEY
 from django.contrib.sessions.backends import cache, file, signed_cookies
-from django.contrib.sessions.backends.base import CreateError, SessionBase
+from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.backends.db import SessionStore
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.core.handlers.asgi import ASGIRequest
@@ -75,8 +75,8 @@ class SessionKeeper:
         """
         session = self._session
         # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
-        is_changed = type(session) is SessionStore and _may_be_changed(session) and session.session_key
-        if is_changed and connections[alias := router.db_for_write(session.model)].in_atomic_block:
+        is_due = type(session) is SessionStore and _may_be_changed(session) and session.session_key
+        if is_due and connections[alias := router.db_for_write(session.model)].in_atomic_block:
             _save_unless_locked(session, alias)
 
     def save_before_hang_up(self) -> None:
@@ -132,7 +132,9 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
     row = session.model.objects.filter(pk=session.session_key).values("pk")
     try:
         with transaction.atomic(using=alias), connections[alias].execute_wrapper(give_way_to_backups):
-            if row.select_for_update(skip_locked=True):
+            # Under a stricter isolation level, a needless write would conflict with those of other requests.
+            is_changed = session.modified or SessionStore(session.session_key).load() != dict(session.items())
+            if is_changed and row.select_for_update(skip_locked=True):
                 session.save()
     except Exception as error:
         if transient_cause(error) and cannot_commit(connections[alias]):
@@ -140,10 +142,19 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
 
 
 def _save_ahead(session: SessionBase) -> None:
-    session.save()
-    if isinstance(session, cache.SessionStore) and session.get_expiry_age() <= 0:
-        # The cache has dropped it. SessionMiddleware would take that for a logout elsewhere, and send 400.
-        vars(session)["save"] = partial(session.save, must_create=True)
+    """A cache drops a session that expires. SessionMiddleware would take that for a logout elsewhere, and send 400."""
+    save, expires = session.save, time.monotonic() + session.get_expiry_age() - 1  # The age is in whole seconds.
+
+    def save_unless_expired(must_create: bool = False) -> None:
+        try:
+            save(must_create)
+        except UpdateError:
+            if time.monotonic() < expires:
+                raise
+
+    save()
+    if isinstance(session, cache.SessionStore):
+        vars(session)["save"] = save_unless_expired
 
 
 def _may_have_row(session: object) -> bool:

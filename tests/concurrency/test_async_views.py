@@ -7,6 +7,7 @@ from itertools import product
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib.sessions.exceptions import SessionInterrupted
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.contrib.sessions.models import Session
 from django.http import HttpResponse
@@ -83,6 +84,24 @@ def test_a_view_may_let_its_session_in_a_cache_expire(settings, async_rf):
     assert response.status_code == 201
     assert response.cookies[settings.SESSION_COOKIE_NAME]["max-age"] <= 0
     assert states() == ["sealed"]
+
+
+@pytest.mark.wide
+def test_a_logout_elsewhere_is_not_taken_for_an_expiry(settings, async_rf):
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+
+    @idempotent_view(scope=lambda request: "ann", endpoint="order")
+    def order(request):
+        request.session["cart"] = []
+        return HttpResponse(status=201)
+
+    def log_out_meanwhile(request):
+        response = order(request)
+        request.session.delete()
+        return response
+
+    with pytest.raises(SessionInterrupted):
+        SessionMiddleware(log_out_meanwhile)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
 
 
 def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):

@@ -1024,6 +1024,17 @@ class TestSessions:
         assert order(sent).status_code == 201
         assert store(earlier.session_key)["cart"] == []
 
+    @pytest.mark.wide
+    def test_one_that_was_only_read_is_left_to_the_middleware(self, site, settings):
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+        settings.SESSION_SAVE_EVERY_REQUEST = True
+        site.add(function(Handling(answers()), {}))
+        site.client("ann")
+        with CaptureQueriesContext(connection) as sent:
+            assert site.send().status_code == 201
+        assert sum(query["sql"].startswith("UPDATE") and "django_session" in query["sql"] for query in sent) == 1
+        assert records() == 1
+
     @postgres_only
     def test_the_seal_does_not_wait_for_a_session_that_another_request_has_locked(self, site, settings):
         """That request may wait for a row of this one."""
