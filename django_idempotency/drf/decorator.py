@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABCMeta
 from collections.abc import Callable
 from functools import partial, update_wrapper, wraps
 from inspect import unwrap
@@ -79,10 +80,9 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
         raise TypeError(f"{cls.__qualname__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__qualname__} is a viewset: inherit IdempotencyMixin instead.")
-    for name in ("as_view", "__init_subclass__"):
-        if next(base for base in cls.__mro__ if name in vars(base)) not in (APIView, Generic, object):
-            # The new view would silently lose the arguments that this method has kept, such as a required role.
-            raise TypeError(f"{cls.__qualname__} has an {name}() of its own: inherit IdempotencyMixin instead.")
+    if taker := _find_argument_taker(cls):
+        # The new view would silently lose the arguments that it has kept, such as a required role.
+        raise TypeError(f"{cls.__qualname__} has {taker} of its own: inherit IdempotencyMixin instead.")
     if _find_code(view) != _find_code(cls.as_view(**view.initkwargs)):
         # The new view would silently lose decorators such as login_required.
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
@@ -95,6 +95,15 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
     update_wrapper(protected, view)
     protected.__dict__.update(own)
     return protected
+
+
+def _find_argument_taker(cls: type) -> str | None:
+    """Name code of the project that may have taken arguments when the class or its view was made."""
+    own = {name for base in cls.__mro__ if base not in (*APIView.__mro__, Generic) for name in vars(base)}
+    for name in ("as_view", "__init_subclass__"):
+        if name in own:
+            return f"an {name}()"
+    return None if type(cls) in (type, ABCMeta) else "a metaclass"
 
 
 def _find_code(view: Any) -> list[Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial, wraps
+from typing import AnyStr, Generic
 
 import pytest
 from django.contrib.auth.decorators import login_required, user_passes_test
@@ -84,11 +85,23 @@ def test_so_is_one_that_may_have_taken_keywords_of_the_class():
         def __init_subclass__(cls, role=None):
             cls.role = role
 
-    class Pay(Restricted, role="cashier"):
+    class Typed(Generic[AnyStr]):
         pass
 
-    with pytest.raises(TypeError, match=r"__init_subclass__.*inherit IdempotencyMixin"):
+    class Pay(Typed[str], Restricted, role="cashier"):
+        pass
+
+    class WithRole(type):
+        def __new__(cls, name, bases, members, role=None):
+            return super().__new__(cls, name, bases, members | {"role": role})
+
+    class Refund(APIView, metaclass=WithRole, role="cashier"):
+        pass
+
+    with pytest.raises(TypeError, match="__init_subclass__"):
         idempotent(Pay.as_view())
+    with pytest.raises(TypeError, match="metaclass"):
+        idempotent(Refund.as_view())
 
 
 def test_a_class_whose_dispatch_is_decorated_is_still_made_anew_as_it_was():
