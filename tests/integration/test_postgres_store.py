@@ -60,6 +60,18 @@ def test_a_duplicate_waits_for_the_owner_and_finds_its_answer(shared_lab, crowd,
     assert owner.count(claim) == 1
 
 
+def test_an_expired_record_in_an_older_partition_does_not_hide_that_answer(shared_lab, crowd, owner, rival):
+    claim, expired = new_claim(), owner.expired(new_claim())
+    with owner.atomic():
+        owner.own(claim)
+        # The owner has not seen it, as if its partition were being detached.
+        shared_lab.do(f"UPDATE idempotency_key SET id = '{claim.id}' WHERE id = '{expired.id}'")
+        waiting = crowd.start(rival.claim, rival_of(claim, max_wait=PATIENT))
+        shared_lab.until_waiting()
+        owner.seal(claim, retention=timedelta(days=3).total_seconds())
+    assert waiting.result(PATIENT).verdict is Verdict.FOUND
+
+
 def test_a_duplicate_that_waited_for_an_owner_that_gave_up_has_the_key(shared_lab, crowd, owner, rival):
     claim = new_claim()
     with owner.undone():

@@ -70,12 +70,13 @@ BEGIN
 
         -- This transaction remembers the partitions that it has seen. This call makes it notice new ones.
         ignored := pg_partition_root(sealed_rows);
-        SELECT k.expires_at INTO sealed_until FROM idempotency_key_sealed AS k WHERE k.id = p_id;
+        -- The latest one: a cached plan may still see an expired record in a partition that is being detached.
+        SELECT max(k.expires_at) INTO sealed_until FROM idempotency_key_sealed AS k WHERE k.id = p_id;
         IF sealed_until > clock_timestamp() THEN
             DELETE FROM idempotency_key_in_flight AS k WHERE k.id = p_id AND k.owner_token = p_token;
             CONTINUE;
         END IF;
-        IF FOUND THEN
+        IF sealed_until IS NOT NULL THEN
             -- An expired record would collide with the new one at the seal, after the effect.
             DELETE FROM idempotency_key_sealed AS k WHERE k.id = p_id AND k.expires_at <= clock_timestamp();
         END IF;
