@@ -88,7 +88,7 @@ class SessionKeeper:
         session = self._session
         if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and _may_be_changed(session):
             with suppress(Exception):  # The middleware finds out too, and reports it.
-                if not session.is_empty():
+                if session.session_key:  # After a hang-up, nobody would get the cookie of a new one.
                     _save_ahead(session)
 
     def leave(self) -> None:

@@ -58,7 +58,7 @@ def test_a_client_that_hangs_up_stops_no_view(pausing):
 @pytest.mark.full
 def test_what_a_view_writes_to_the_session_is_kept_if_the_client_hangs_up(pausing, settings):
     """As a browser does at the second click, which gets the recorded response and would leave the cart full."""
-    settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cached_db"  # which is not saved with the effect
     with pausing.armed("before_call") as pause:
         visit = asyncio.run(hang_up_at(pause, "checkout", "k"))
     assert (visit.status, left_by("k")) == (None, (0, ["sealed"]))
@@ -92,7 +92,7 @@ def test_a_logout_elsewhere_is_not_taken_for_an_expiry(settings, async_rf):
 
     @idempotent_view(scope=lambda request: "ann", endpoint="order")
     def order(request):
-        request.session["cart"] = []
+        request.session.create()
         return HttpResponse(status=201)
 
     def log_out_meanwhile(request):
@@ -102,6 +102,22 @@ def test_a_logout_elsewhere_is_not_taken_for_an_expiry(settings, async_rf):
 
     with pytest.raises(SessionInterrupted):
         SessionMiddleware(log_out_meanwhile)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
+
+
+@pytest.mark.wide
+def test_a_new_session_is_left_to_the_middleware(settings, async_rf):
+    """Otherwise, the middleware would look for it first, perhaps on a replica of the cache that does not have it."""
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+
+    @idempotent_view(scope=lambda request: "ann", endpoint="order")
+    def order(request):
+        request.session["cart"] = []
+        return HttpResponse(status=201)
+
+    request = async_rf.post("/", headers={"Idempotency-Key": "k"})
+    SessionMiddleware(order).process_request(request)
+    assert order(request).status_code == 201
+    assert (request.session.session_key, states()) == (None, ["sealed"])
 
 
 def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):

@@ -49,6 +49,7 @@ async def failing_view(request):
 def checkout(request):
     """It empties the cart, which is in the session."""
     hit_failpoint("before_call")
+    request.session.create()
     request.session["cart"] = []
     return JsonResponse({}, status=201)
 
