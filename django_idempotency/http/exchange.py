@@ -121,6 +121,7 @@ class Exchange:
                 self.abandon(error)
         finally:
             self._transactions.give_back()
+            stop_keeping(self._request)  # A middleware may log the beginning of what a stranger has sent.
 
     def admit(self, source: KeySource) -> HttpResponse | None:
         """Claim the key of the request. Return the recorded response, or None if the handler must run.

@@ -18,6 +18,7 @@ from django.test import RequestFactory
 from rest_framework.authentication import BaseAuthentication
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission, IsAuthenticated
+from rest_framework.response import Response
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.canonical import parse_exactly
@@ -67,6 +68,27 @@ class TestWhoReadsIt:
     def test_nobody_for_a_stranger_whom_a_plain_view_would_refuse_by_itself(self, site):
         site.add(function(Handling(answers()), {}))
         assert problem(send_slowly_as_stranger(site)) == "anonymous-scope"
+
+    @pytest.mark.wide
+    def test_a_middleware_only_as_far_as_it_wants_after_a_refusal(self, site):
+        site.add(function(Handling(answers()), {}))
+        upload = io.BytesIO(b"x" * 1000)
+        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
+        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        assert problem(response) == "anonymous-scope"
+        assert (response.wsgi_request.read(3), upload.tell()) == (b"xxx", 3)
+
+    @pytest.mark.wide
+    def test_so_does_an_exception_handler(self, site):
+        def handle_exception(self, error):
+            return Response(self.request.read(3).decode(), status=401)
+
+        members = {"permission_classes": [IsAuthenticated], "handle_exception": handle_exception}
+        site.add(viewset(Handling(answers()), {}, **members))
+        upload = io.BytesIO(b"x" * 1000)
+        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
+        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        assert (response.json(), upload.tell()) == ("xxx", 3)
 
     @every_framework
     def test_the_view_as_a_whole_whatever_it_is(self, site, way):
