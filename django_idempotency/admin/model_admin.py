@@ -102,8 +102,8 @@ class IdempotentModelAdmin(_ModelAdmin):
             finally:
                 request.idempotent_admin = is_inner  # type: ignore[attr-defined]
             if "Idempotent-Replayed" in response:
-                object_id = args[0] if args and action == "change" else kwargs.get("object_id")
-                if not self._may_send(request, object_id):  # The view asks, and has not run.
+                object_id = args[0] if args else kwargs.get("object_id")
+                if not self._may_send(request, action, object_id):  # The view asks, and has not run.
                     raise PermissionDenied
                 # If the object was gone, the view has saved nothing, and sends people to the index.
                 index = reverse("admin:index", current_app=self.admin_site.name)
@@ -118,9 +118,11 @@ class IdempotentModelAdmin(_ModelAdmin):
 
         return check_replay
 
-    def _may_send(self, request: HttpRequest, object_id: str | None) -> bool:
-        if object_id is None:
+    def _may_send(self, request: HttpRequest, action: str, object_id: str | None) -> bool:
+        if action == "add":
             return self.has_add_permission(request)
+        if object_id is None:  # The view finds its object itself, such as the only row of a table of settings.
+            return self.has_view_or_change_permission(request)
         field = request.POST.get(TO_FIELD_VAR, request.GET.get(TO_FIELD_VAR))  # A popup may name its object by it.
         if field and not self.to_field_allowed(request, field):
             return False

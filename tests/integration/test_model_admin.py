@@ -90,6 +90,25 @@ def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user
 
 
 @pytest.mark.urls(__name__)
+def test_the_replay_of_a_change_without_an_id_is_not_judged_by_the_right_to_add(committed, admin_user, rf):
+    class OnlyGroup(IdempotentModelAdmin):
+        def change_view(self, request):
+            return super().change_view(request, str(group.pk))
+
+    def send():
+        request = rf.post("/", {"name": "new", "_idempotency_key": "a-key"})
+        request.user, request.csrf_processing_done = admin_user, True
+        return model_admin.change_view(request)
+
+    group, model_admin = Group.objects.create(name="old"), OnlyGroup(Group, site)
+    model_admin.message_user = model_admin.has_add_permission = lambda *_: False
+    assert ["Idempotent-Replayed" in send() for _ in range(2)] == [False, True]
+    model_admin.has_view_or_change_permission, model_admin.has_add_permission = lambda *_: False, lambda *_: True
+    with pytest.raises(PermissionDenied):
+        send()
+
+
+@pytest.mark.urls(__name__)
 def test_a_popup_that_names_its_object_by_another_field_is_not_replayed_without_the_right(committed, admin_user, rf):
     locked: set[Group] = set()
 
