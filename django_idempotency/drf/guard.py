@@ -137,7 +137,7 @@ class Guard:
             if isinstance(exc, UnreadablePostError) and not self._calls:
                 exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
-            stop_keeping(self._request)
+            stop_keeping(self._request)  # The exception handler may log the beginning of a stranger's upload.
             return handle_exception(exc, *args, **kwargs)
 
         self._replace_handlers()

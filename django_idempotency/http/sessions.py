@@ -86,10 +86,13 @@ class SessionKeeper:
         click. The second request gets the recorded response, so no view would change the session any more.
         """
         session = self._session
-        if isinstance(self._request, ASGIRequest) and isinstance(session, SessionBase) and _may_be_changed(session):
+        may_hang_up = isinstance(self._request, ASGIRequest)
+        # Not a new session, which has no key yet: after a hang-up, nobody would get its cookie.
+        if may_hang_up and isinstance(session, SessionBase) and _may_be_changed(session) and session.session_key:
             with suppress(Exception):  # The middleware finds out too, and reports it.
-                if session.session_key:  # After a hang-up, nobody would get the cookie of a new one.
-                    _save_ahead(session)
+                if isinstance(session, cache.SessionStore):
+                    _allow_expiry(session)
+                session.save()
 
     def leave(self) -> None:
         """Do not save the session as this request has read it.
@@ -141,8 +144,8 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
             raise
 
 
-def _save_ahead(session: SessionBase) -> None:
-    """A cache drops a session that expires. SessionMiddleware would take that for a logout elsewhere, and send 400."""
+def _allow_expiry(session: cache.SessionStore) -> None:
+    """Let the cache drop an expired session. SessionMiddleware would take that for a logout elsewhere, and send 400."""
     save, expires = session.save, time.monotonic() + session.get_expiry_age() - 1  # The age is in whole seconds.
 
     def save_unless_expired(must_create: bool = False) -> None:
@@ -152,9 +155,7 @@ def _save_ahead(session: SessionBase) -> None:
             if time.monotonic() < expires:
                 raise
 
-    save()
-    if isinstance(session, cache.SessionStore):
-        vars(session)["save"] = save_unless_expired
+    vars(session)["save"] = save_unless_expired
 
 
 def _may_have_row(session: object) -> bool:
