@@ -66,58 +66,49 @@ def test_what_a_view_writes_to_the_session_is_kept_if_the_client_hangs_up(pausin
 
 
 @pytest.mark.wide
-def test_a_view_may_let_its_session_in_a_cache_expire(settings, async_rf):
-    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+class TestSessionInCache:
+    @pytest.fixture
+    def send(self, settings, async_rf):
+        """Let a protected view change the session, and call ``meanwhile`` before SessionMiddleware saves it."""
+        settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
 
-    @idempotent_view(scope=lambda request: "ann", endpoint="leave")
-    def leave(request):
-        request.session.create()
-        request.session.set_expiry(timezone.now())
-        return HttpResponse(status=201)
+        def send(change, meanwhile):
+            @idempotent_view(scope=lambda request: "ann", endpoint="order")
+            def order(request):
+                change(request.session)
+                return HttpResponse(status=201)
 
-    def before_middleware(request):
-        response = leave(request)
-        assert not request.session.exists(request.session.session_key), "a hang-up would leave it valid"
-        return response
+            def middleware(request):
+                response = order(request)
+                assert (response.status_code, states()) == (201, ["sealed"])
+                meanwhile(request.session)
+                return response
 
-    response = SessionMiddleware(before_middleware)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
-    assert response.status_code == 201
-    assert response.cookies[settings.SESSION_COOKIE_NAME]["max-age"] <= 0
-    assert states() == ["sealed"]
+            return SessionMiddleware(middleware)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
 
+        return send
 
-@pytest.mark.wide
-def test_a_logout_elsewhere_is_not_taken_for_an_expiry(settings, async_rf):
-    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+    def test_a_view_may_let_it_expire(self, send, settings):
+        def expire(session):
+            session.create()
+            session.set_expiry(timezone.now())
 
-    @idempotent_view(scope=lambda request: "ann", endpoint="order")
-    def order(request):
-        request.session.create()
-        return HttpResponse(status=201)
+        def assert_gone(session):
+            assert not session.exists(session.session_key), "a hang-up would leave it valid"
 
-    def log_out_meanwhile(request):
-        response = order(request)
-        request.session.delete()
-        return response
+        response = send(expire, meanwhile=assert_gone)
+        assert response.status_code == 201
+        assert response.cookies[settings.SESSION_COOKIE_NAME]["max-age"] <= 0
 
-    with pytest.raises(SessionInterrupted):
-        SessionMiddleware(log_out_meanwhile)(async_rf.post("/", headers={"Idempotency-Key": "k"}))
+    def test_a_logout_elsewhere_is_not_taken_for_an_expiry(self, send):
+        with pytest.raises(SessionInterrupted):
+            send(lambda session: session.create(), meanwhile=lambda session: session.delete())
 
-
-@pytest.mark.wide
-def test_a_new_session_is_left_to_the_middleware(settings, async_rf):
-    """Otherwise, the middleware would look for it first, perhaps on a replica of the cache that does not have it."""
-    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
-
-    @idempotent_view(scope=lambda request: "ann", endpoint="order")
-    def order(request):
-        request.session["cart"] = []
-        return HttpResponse(status=201)
-
-    request = async_rf.post("/", headers={"Idempotency-Key": "k"})
-    SessionMiddleware(order).process_request(request)
-    assert order(request).status_code == 201
-    assert (request.session.session_key, states()) == (None, ["sealed"])
+    def test_a_new_one_is_left_to_the_middleware(self, send):
+        """Otherwise, the middleware would look for it first, perhaps on a replica that does not have it yet."""
+        keys = []
+        send(lambda session: session.update({"cart": []}), meanwhile=lambda session: keys.append(session.session_key))
+        assert keys == [None]
 
 
 def test_a_get_that_waits_for_news_ends_when_its_client_hangs_up(rf):

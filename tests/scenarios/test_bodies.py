@@ -53,6 +53,13 @@ def send_slowly_as_stranger(site):
     return response
 
 
+def upload_as_stranger(site):
+    """Return the response, and the stream, whose position shows how much was read."""
+    upload = io.BytesIO(b"x" * 1000)
+    sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
+    return site.client(None).generic("POST", "/things/", upload.getvalue(), **sent), upload
+
+
 class TestWhoReadsIt:
     def test_nobody_for_a_caller_who_is_not_let_in(self, site, in_atomic_requests):
         in_atomic_requests()
@@ -72,9 +79,7 @@ class TestWhoReadsIt:
     @pytest.mark.wide
     def test_a_middleware_only_as_far_as_it_wants_after_a_refusal(self, site):
         site.add(function(Handling(answers()), {}))
-        upload = io.BytesIO(b"x" * 1000)
-        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
-        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        response, upload = upload_as_stranger(site)
         assert problem(response) == "anonymous-scope"
         assert (response.wsgi_request.read(3), upload.tell()) == (b"xxx", 3)
 
@@ -85,9 +90,7 @@ class TestWhoReadsIt:
 
         members = {"permission_classes": [IsAuthenticated], "handle_exception": handle_exception}
         site.add(viewset(Handling(answers()), {}, **members))
-        upload = io.BytesIO(b"x" * 1000)
-        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
-        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        response, upload = upload_as_stranger(site)
         assert (response.json(), upload.tell()) == ("xxx", 3)
 
     @every_framework

@@ -976,6 +976,7 @@ def test_a_marked_handler_runs_for_each_item_of_a_list(site, key):
 
     site.add(Charges.as_view())
     assert (site.send(key, [("POST", True)] * 2).json(), rows()) == ([201, 201], 2)
+    assert records() == (1 if key else 0)
 
 
 @pytest.mark.wide
