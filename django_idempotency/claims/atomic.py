@@ -155,7 +155,7 @@ class TransactionalClaim(Claim):
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
         if may_hide_outage(error):
-            self._require_session()
+            self.require_session()
         if error is None or not (is_of_driver or isinstance(error, DatabaseFailure)):
             return
         if self._trouble.closed_connection:
@@ -168,7 +168,7 @@ class TransactionalClaim(Claim):
             self.refuse_if_transient(error)
             # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
             if is_of_driver or is_in_broken_transaction(error):
-                self._require_session()
+                self.require_session()
 
     def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:
         """Release the key after an error that a stream or a codec of the project may have raised."""
@@ -210,7 +210,7 @@ class TransactionalClaim(Claim):
         # If another database can only roll back, a refusal must not commit the rest of what the view has written.
         is_broken |= result.exception is None and self.transactions.any_is_broken()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        self._require_session()  # A project may turn any error into a 400, which clients do not retry.
+        self.require_session()  # A project may turn any error into a 400, which clients do not retry.
         self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved
@@ -225,7 +225,7 @@ class TransactionalClaim(Claim):
             self.resets.repeat()  # They were undone with the writes.
         response = result.record()
         self._notice_trouble()
-        self._require_session()
+        self.require_session()
         self._require_unbroken(result)  # A stream or a codec may have used another database.
         is_reading = any(map(is_busy, self.transactions.connections))
         if is_reading or self.transactions.has_inner_block(self.store.alias, self.savepoint):

@@ -206,7 +206,7 @@ class Claim:
         """Whether the session of the database has ended while the view ran."""
         raise NotImplementedError
 
-    def _require_session(self) -> None:
+    def require_session(self) -> None:
         """:raises TransactionConflict: the session of the database has ended."""
         if self.has_lost_session:
             logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)

@@ -110,7 +110,7 @@ class PhasedClaim(CommittedClaim):
         # If the operation has sealed its response, this does nothing.
         self._abandon(result.exception)
         if self.sealed is None:
-            self._require_session()
+            self.require_session()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         # Some projects send each refusal with status 200.
         is_success = result.status < 400 and (declared_status(result.exception) or result.status) < 400
@@ -152,7 +152,7 @@ class PhasedClaim(CommittedClaim):
             if isinstance(error, DatabaseFailure):
                 self.refuse_if_transient(error)
             if may_hide_outage(error):
-                self._require_session()
+                self.require_session()
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)

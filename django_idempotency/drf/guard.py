@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
@@ -25,7 +25,7 @@ from ..claims.claim import find_current_claim
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.keys import check_key
-from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
+from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
 from ..http.bodies import stop_keeping
@@ -63,6 +63,7 @@ class Guard:
         self._view = view
         self._request = request
         self._key_elsewhere = key_elsewhere
+        self._sent_method = self._method
         transactions = transactions_of(
             request,
             partial(leads_to, view=type(view)),
@@ -160,18 +161,24 @@ class Guard:
         """Claim the key and run the handler, or return a placeholder for the replacement."""
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
+        if self._replacement is not None:
+            # Without the body: it is about all calls, and the dispatch may keep or render it for each of them.
+            return make_placeholder(HttpResponse(status=self._replacement.status_code))
         request = args[0] if args else self._view.request
         policy = find_policy(self._view, method, handler, request)
         self._calls += 1
-        self._is_running, self._exception = True, None
+        self._is_running, self._exception, earlier = True, None, self._exception
         try:
-            if policy is None:
+            if self._exchange.is_in_charge:  # An earlier call has dealt with the key.
+                self._exchange.require_claim(earlier)
+            elif policy is None:
                 stop_keeping(self._request)
-            elif not self._exchange.is_in_charge:  # Otherwise, an earlier call has dealt with the key.
-                self._replacement = self._exchange.admit(_ViewSource(self._view, request, policy, method, handler))
-            if self._replacement is not None:
-                return make_placeholder(self._replacement)
-            return handler(*args, **kwargs)
+            else:
+                endpoint = self._name_endpoint(policy.endpoint)
+                unusual = _name_if_unusual(self._view, request, method, handler)
+                source = _ViewSource(request, policy, endpoint, view=self._view, unusual_handler=unusual)
+                self._replacement = self._exchange.admit(source)
+            return handler(*args, **kwargs) if self._replacement is None else make_placeholder(self._replacement)
         except Exception as error:
             self._exchange.note_raised(error)
             if self._exchange.is_refusal(error):
@@ -202,8 +209,13 @@ class Guard:
         try:
             policy = find_policy(self._view, method, getattr(self._view, method, None), self._view.request)
         except Exception:  # noqa: BLE001 - The policy may need the caller, or something else that initial() has not set.
-            return _name_endpoint(self._view, method) if method.upper() in UNSAFE_METHODS else None
-        return None if policy is None else _name_endpoint(self._view, method, policy.endpoint)
+            return self._name_endpoint() if method.upper() in UNSAFE_METHODS else None
+        return None if policy is None else self._name_endpoint(policy.endpoint)
+
+    def _name_endpoint(self, named: str | None = None) -> str:
+        # The view may change the method and its action, and then differently for a retry, as an upsert does.
+        method = self._sent_method if self._sent_method.upper() in UNSAFE_METHODS else self._method
+        return endpoint_name(_name_of(type(self._view)), actions_of(self._view).get(method), method, named)
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
@@ -277,31 +289,32 @@ class _GuardedHandler(partial[HttpResponseBase]):
         return getattr(self.args[1], name)
 
 
+@dataclass(kw_only=True)
 class _ViewSource(KeySource):
     """Reads what belongs to a key through the override points of a view."""
 
-    def __init__(
-        self, view: IdempotencyMixin, request: Request, policy: ResolvedPolicy, method: str, handler: Handler
-    ) -> None:
-        super().__init__(request, policy, _name_endpoint(view, request.method or "", policy.endpoint))
-        self._view = view
-        name, routed = _name_handler(handler, view), actions_of(view).get(method)
-        action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
-        usual = _name_handler(getattr(type(view), routed or method, None), view)
-        is_usual = name == usual and action == routed and method == (request.method or "").lower()
-        self._handler = "" if is_usual else f"{method} {name} {action}"
-        """The handler, if ``initial`` has chosen an unusual one, perhaps by a header that is not compared."""
+    view: IdempotencyMixin = field(repr=False)
+    unusual_handler: str
 
     def read_key(self) -> str | None:
-        key = self._view.get_idempotency_key(self.request, self.policy)
+        key = self.view.get_idempotency_key(self.request, self.policy)
         return None if key is None else check_key(key)  # An override may return "" for each request without one.
 
     def read_principal(self) -> str | None:
-        return self._view.get_idempotency_scope(self.request, self.policy)
+        return self.view.get_idempotency_scope(self.request, self.policy)
 
     def read_content(self) -> Content:
-        content = self._view.get_idempotency_fingerprint(self.request, self.policy)
-        return replace(content, handler=self._handler) if self._handler else content
+        content = self.view.get_idempotency_fingerprint(self.request, self.policy)
+        return replace(content, handler=self.unusual_handler) if self.unusual_handler else content
+
+
+def _name_if_unusual(view: IdempotencyMixin, request: Request, method: str, handler: Handler) -> str:
+    """Return a name for the handler if ``initial`` has chosen it, perhaps by a header that is not compared."""
+    name, routed = _name_handler(handler, view), actions_of(view).get(method)
+    action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
+    usual = _name_handler(getattr(type(view), routed or method, None), view)
+    is_usual = name == usual and action == routed and method == (request.method or "").lower()
+    return "" if is_usual else f"{method} {name} {action}"
 
 
 def _name_handler(handler: Any, view: IdempotencyMixin) -> str:
@@ -312,11 +325,6 @@ def _name_handler(handler: Any, view: IdempotencyMixin) -> str:
     owner = getattr(handler, "__self__", view if name else handler)  # A callable object has no name.
     cls = owner if isinstance(owner, type) else type(owner)
     return f"{name} {dotted_path(handler)} {dotted_path(cls)}"
-
-
-def _name_endpoint(view: IdempotencyMixin, method: str, named: str | None = None) -> str:
-    # Not view.action, which the view may change, and then differently for a retry.
-    return endpoint_name(_name_of(type(view)), actions_of(view).get(method.lower()), method, named)
 
 
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)

@@ -139,6 +139,16 @@ class Exchange:
             if self.is_in_charge and self._claim is None:
                 self._hide_fields()
 
+    def require_claim(self, caught: Exception | None) -> None:
+        """Call this before a handler runs once more.
+
+        :param caught: what the last call has raised. It is raised again if it has prevented the claim.
+        :raises TransactionConflict: the transaction of the claim is gone, so the writes would commit at once.
+        """
+        if self._claim is None:
+            raise caught or TransactionConflict
+        self._claim.require_session()
+
     def _hide_fields(self) -> None:
         """Django may mail a report of the request, and a view names its secret fields only when it runs."""
         request: Any = self._request

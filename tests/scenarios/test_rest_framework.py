@@ -980,6 +980,49 @@ def test_a_marked_handler_runs_for_each_item_of_a_list(site, key):
 
 
 @pytest.mark.wide
+def test_no_item_of_a_list_runs_if_the_scope_has_failed_for_the_first(site):
+    class Charges(IdempotencyMixin, ItemByItem):
+        idempotency_policy = IdempotencyPolicy(scope=Mock(side_effect=[PermissionDenied, "ann"]))
+
+    site.add(Charges.as_view())
+    assert (site.send(body=[("POST", True)] * 3).json(), rows(), records()) == ([403] * 3, 0, 0)
+
+
+@pytest.mark.wide
+def test_a_replay_does_not_give_each_item_of_a_list_the_data_of_all(site):
+    seen = []
+
+    class Charges(IdempotencyMixin, ItemByItem):
+        def finalize_response(self, request, response, *args):
+            seen.append(response.data)
+            return super().finalize_response(request, response, *args)
+
+    site.add(Charges.as_view())
+    items = [("POST", True)] * 3
+    first = site.send(body=items)
+    replay = site.send(body=items)
+    assert_replays(replay, first)
+    assert (seen[3:], replay.data) == ([first.json(), None, None], first.json())
+
+
+@pytest.mark.wide
+def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(site):
+    class Upsert(APIView):
+        def dispatch(self, request):
+            request.method = "PATCH" if rows() else "POST"
+            return super().dispatch(request)
+
+        def post(self, request):
+            effect()
+            return Response(status=201)
+
+        patch = post
+
+    site.add(type("Charges", (IdempotencyMixin, Upsert), {}).as_view())
+    assert (site.send().status_code, problem(site.send()), rows()) == (201, "key-reused", 1)
+
+
+@pytest.mark.wide
 def test_a_refusal_after_a_preview_undoes_its_writes(site):
     class WithPreview(APIView):
         def dispatch(self, request):

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import select
 import socket
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from operator import attrgetter
+from unittest.mock import patch
 
 import pytest
 from django.contrib.auth import SESSION_KEY
@@ -17,9 +18,11 @@ from django.db.backends.signals import connection_created
 from django.http import HttpResponse
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.response import Response
+from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import StoreUnavailable
+from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.storage.connecting import own_connection
@@ -328,6 +331,30 @@ class TestGoneMeanwhile:
         assert site.send().status_code in (500, 503)
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
+
+    @pytest.mark.wide
+    def test_a_base_class_repeats_the_handler_when_the_database_is_back(self, site, mode):
+        outage, is_due = ExitStack(), iter([True])
+
+        class Repeating(APIView):
+            def dispatch(self, request):
+                with outage, suppress(OperationalError):
+                    return super().dispatch(request)
+                return super().dispatch(request)
+
+            def post(self, request):
+                if next(is_due, False):
+                    hang_up()
+                    outage.enter_context(patch.dict(connection.settings_dict, PORT="1"))
+                effect()
+                return Response(status=201)
+
+        class Charges(IdempotencyMixin, Repeating):
+            idempotency_policy = IdempotencyPolicy(mode=mode)
+
+        site.add(Charges.as_view())
+        assert (problem(site.send()), rows()) == ("transaction-conflict", 0)
+        assert (site.send().status_code, rows()) == (201, 1)
 
     @pytest.mark.parametrize("ending", ["pg_terminate_backend", "pg_cancel_backend"])
     @every_framework
