@@ -72,6 +72,14 @@ def test_an_expired_record_in_an_older_partition_does_not_hide_that_answer(share
     assert waiting.result(PATIENT).verdict is Verdict.FOUND
 
 
+def test_a_claim_ends_if_only_its_second_search_sees_the_record(owner):
+    claim = owner.sealed(new_claim())
+    with owner.undone(), connections[owner.alias].cursor() as cursor:
+        cursor.execute("ALTER TABLE idempotency_key DETACH PARTITION idempotency_key_sealed")
+        cursor.execute(f"SET LOCAL statement_timeout = '{PATIENT}s'")
+        assert owner.claim(rival_of(claim, max_wait=0.05)).verdict is Verdict.WAITED
+
+
 def test_a_duplicate_that_waited_for_an_owner_that_gave_up_has_the_key(shared_lab, crowd, owner, rival):
     claim = new_claim()
     with owner.undone():
@@ -96,8 +104,8 @@ def test_a_duplicate_that_waited_for_a_claim_that_was_committed_goes_round_and_f
 
 @pytest.mark.full
 def test_an_owner_that_ends_between_the_insert_and_the_next_look_is_never_an_empty_answer(lab, crowd):
-    gate = "PERFORM pg_advisory_xact_lock_shared(7); waited :="
-    doctor(lab, "claim_v1", "waited := extract", f"{gate} extract")
+    after_conflict = "IF NOT FOUND THEN"
+    doctor(lab, "claim_v1", after_conflict, f"{after_conflict} PERFORM pg_advisory_xact_lock_shared(7);")
     owner, rival, porter = Keys(lab.session()), Keys(lab.session()), lab.session()
     at_the_gate = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
     for end, verdict in ((owner.release, Verdict.CLAIMED), (owner.seal, Verdict.FOUND)):

@@ -48,6 +48,8 @@ BEGIN
         IF FOUND THEN
             RETURN standing;
         END IF;
+        -- In each turn, so that the loop ends even if only the second search sees a record, as during a detachment.
+        waited := extract(epoch FROM clock_timestamp() - started);
 
         BEGIN
             INSERT INTO idempotency_key_in_flight (
