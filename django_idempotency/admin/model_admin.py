@@ -56,7 +56,7 @@ class IdempotentModelAdmin(_ModelAdmin):
             self.idempotency_policy = IdempotencyPolicy()
         self._original_views = {name: getattr_static(type(self), name) for name in ("add_view", "change_view")}
         self._validate_views()
-        # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoints.
+        # Not as methods: the URL patterns need the attributes of protected views, and each model its own endpoint.
         self.add_view = self._protect(self.add_view, "add")  # type: ignore[method-assign]
         self.change_view = self._protect(self.change_view, "change")  # type: ignore[method-assign]
 
@@ -85,7 +85,8 @@ class IdempotentModelAdmin(_ModelAdmin):
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.
-        endpoint = f"{site}.{self.opts.label_lower}.{action}"
+        # One for both views, because a page such as "my profile" adds at the first click, and changes at the second.
+        endpoint = f"{site}.{self.opts.label_lower}"
         policy = _POLICY.overridden(self.idempotency_policy)
         rules = policy.fingerprint or FingerprintRules()
         if not rules.include:

@@ -129,7 +129,8 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             endpoints=frozenset(
                 (policy.endpoint or name, method) for method in methods.intersection(policy.methods or methods)
             ),
-            identity=id(origin),
+            # The pages of a ModelAdmin that add and change share their endpoint on purpose.
+            identity=id(getattr(origin, "__self__", origin) if view.is_in_admin else origin),
             asks_middleware=True,
             models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
             meant_for=frozenset(meant_for),

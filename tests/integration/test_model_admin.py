@@ -16,6 +16,8 @@ from django.utils.decorators import method_decorator
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
+from django_idempotency.checks.terms import protections_of, views_in_use
+from django_idempotency.checks.views import shared_names
 
 pytestmark = pytest.mark.wide
 
@@ -106,6 +108,25 @@ def test_the_replay_of_a_change_without_an_id_is_not_judged_by_the_right_to_add(
     model_admin.has_view_or_change_permission, model_admin.has_add_permission = lambda *_: False, lambda *_: True
     with pytest.raises(PermissionDenied):
         send()
+
+
+@pytest.mark.urls(__name__)
+def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed, admin_user, rf):
+    def send():
+        request = rf.post("/", {"name": "mine", "_idempotency_key": "a-key"})
+        request.user, request.csrf_processing_done = admin_user, True
+        group = Group.objects.first()
+        return model_admin.change_view(request, str(group.pk)) if group else model_admin.add_view(request)
+
+    model_admin = IdempotentModelAdmin(Group, site)
+    model_admin.message_user = lambda *_: None
+    assert ([send().status_code for _ in range(2)], admin_user.logentry_set.count()) == ([302, 422], 1)
+
+
+@pytest.mark.urls(__name__)
+def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint():
+    protections = protections_of(views_in_use())
+    assert (len(protections) > 1, list(shared_names(protections))) == (True, [])
 
 
 @pytest.mark.urls(__name__)
