@@ -83,15 +83,16 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
     if taker := _find_argument_taker(cls):
         # The new view would silently lose the arguments that it has kept, such as a required role.
         raise TypeError(f"{cls.__qualname__} has {taker} of its own: inherit IdempotencyMixin instead.")
-    if _find_code(view) != _find_code(cls.as_view(**view.initkwargs)):
+    plain = cls.as_view(**view.view_initkwargs)
+    if _find_code(view) != _find_code(plain):
         # The new view would silently lose decorators such as login_required.
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
     names = {"__module__": cls.__module__, "__qualname__": cls.__name__, "__doc__": cls.__doc__}
     policy = mark.override(getattr(cls, "idempotency_policy", None))
     protected_class: Any = type(cls.__name__, (IdempotencyMixin, cls), {**names, "idempotency_policy": policy})
-    protected = protected_class.as_view(**view.initkwargs)
-    # as_view() sets these two marks, and a decorator of the project may have changed them.
-    own = {name: value for name, value in vars(protected).items() if name not in ("csrf_exempt", "login_required")}
+    protected = protected_class.as_view(**view.view_initkwargs)
+    # Only what the mixin changes. A decorator of the project may have changed other marks, such as login_required.
+    own = {name: value for name, value in vars(protected).items() if value is not vars(plain).get(name)}
     update_wrapper(protected, view)
     protected.__dict__.update(own)
     return protected

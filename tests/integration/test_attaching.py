@@ -13,6 +13,7 @@ from django.urls import path
 from django.utils.decorators import method_decorator
 from django.views import View
 from rest_framework.decorators import api_view
+from rest_framework.permissions import IsAdminUser
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
@@ -192,6 +193,19 @@ def test_a_mark_above_api_view_stays():
     view = api_view(["POST"])(lambda request: Response())
     vars(view).update(login_required=True, csrf_exempt=False)
     assert {"login_required": True, "csrf_exempt": False}.items() <= vars(idempotent(view)).items()
+
+
+def test_what_a_decorator_has_changed_in_place_stays():
+    class ForMembers(APIView):
+        def dispatch(self, request):
+            return super().dispatch(request)
+
+        dispatch.role = "member"
+
+    view = ForMembers.as_view()
+    view.role, view.view_initkwargs["permission_classes"] = "staff", [IsAdminUser]
+    protected = idempotent(view)
+    assert (protected.role, protected.view_initkwargs) == ("staff", {"permission_classes": [IsAdminUser]})
 
 
 @each("hidden", [{"idempotency_policy": IdempotencyPolicy(required=False)}, {"get_idempotency_scope": lambda *_: "a"}])
