@@ -459,16 +459,16 @@ def _read_parsed_form(request: HttpRequest) -> MultipartBody:
             "The request body was consumed before it could be compared. Look for a middleware or a decorator that "
             "calls request.read(), and let it use request.body instead."
         )
-    fields, files = request.POST, request.FILES
-    length = _read_length(request)
+    # request.POST is in no variable, because the report of an error would show it with its passwords.
+    files, length = request.FILES, _read_length(request)
     # Django silently drops parts that it cannot read. If the stream was consumed before, it drops all of them.
-    if not fields and not files and not (length is not None and _is_empty_form(request, length)):
+    if not request.POST and not files and not (length is not None and _is_empty_form(request, length)):
         raise MalformedBody("no part of its form can be read, or something in front of the view has read them before")
     # django-s3file adds the files whose paths are in the fields. They were not sent, and would have to be downloaded.
-    named = {name for name, value in _pairs(fields) if value}  # A file input that was left empty is a field too.
+    named = {name for name, value in _pairs(request.POST) if value}  # An empty file input is a field too.
     sent = ((name, file) for name, file in _pairs(files) if isinstance(file, UploadedFile) or name not in named)
     uploads = tuple(_digest_upload(name, file) for name, file in sent)
-    texts = tuple((name, _write_field(value)) for name, value in _pairs(fields))
+    texts = tuple((name, _write_field(value)) for name, value in _pairs(request.POST))
     return MultipartBody(texts, uploads, _read_media_type(request))
 
 

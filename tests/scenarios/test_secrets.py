@@ -8,6 +8,8 @@ from unittest.mock import patch
 from uuid import uuid4
 
 import pytest
+from django.core.exceptions import ImproperlyConfigured
+from django.core.files.uploadedfile import SimpleUploadedFile
 from django.core.signals import got_request_exception
 from django.db import IntegrityError, OperationalError, connection, transaction
 from django.http import StreamingHttpResponse
@@ -250,5 +252,15 @@ def test_nor_does_a_report_show_a_request_for_which_the_disk_has_no_room(rf, set
     settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.FILE_UPLOAD_TEMP_DIR = 1, "/no/such/folder"
     with pytest.raises(RuntimeError, match="temporary file") as raised:
         read_body(rf.post("/", SECRET.format(7), "text/plain"))
+    shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
+    assert SECRET.format(7) not in shown
+
+
+@pytest.mark.wide
+def test_nor_does_a_report_show_a_parsed_form_that_cannot_be_compared(rf):
+    request = rf.post("/", {"password": SECRET.format(7), "photo": SimpleUploadedFile("me.png", b"...")})
+    request.FILES["photo"].close()
+    with pytest.raises(ImproperlyConfigured, match="cannot be read from its start") as raised:
+        read_body(request)
     shown = ExceptionReporter(None, raised.type, raised.value, raised.tb).get_traceback_html()
     assert SECRET.format(7) not in shown
