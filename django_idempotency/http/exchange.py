@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeGuard
 from uuid import uuid4
 from weakref import ref
 
-from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
+from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied, SuspiciousOperation
 from django.db import Error as DatabaseFailure
 from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
@@ -113,6 +114,7 @@ class Exchange:
         """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
 
     def __enter__(self) -> Self:
+        self._thread = threading.get_ident()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -225,6 +227,11 @@ class Exchange:
         return KeyedRequest(scope, key, content, age_on_arrival(self._request, key, source.policy))
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
+        if threading.get_ident() != self._thread:
+            raise ImproperlyConfigured(
+                "The handler is called in another thread, so its writes would not commit with the record of its key. "
+                "Move the base class that starts the thread in front of IdempotencyMixin."
+            )
         try:
             self._transactions.open()
             claimed = claim_key(request, policy, self._transactions)

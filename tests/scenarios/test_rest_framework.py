@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from unittest.mock import Mock
@@ -12,7 +13,7 @@ from django.conf.urls.i18n import i18n_patterns
 from django.contrib import admin
 from django.contrib.auth.models import User
 from django.core.exceptions import PermissionDenied
-from django.db import connection
+from django.db import connection, connections
 from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
@@ -1020,6 +1021,31 @@ def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(sit
 
     site.add(type("Charges", (IdempotencyMixin, Upsert), {}).as_view())
     assert (site.send().status_code, problem(site.send()), rows()) == (201, "key-reused", 1)
+
+
+@pytest.mark.wide
+def test_a_handler_in_another_thread_is_refused_unless_the_mixin_runs_there_too(site):
+    """The seal would commit on one connection, and the effect on the other one never."""
+
+    class TimeLimited:
+        def dispatch(self, request):
+            with ThreadPoolExecutor(1) as pool:
+                response = pool.submit(super().dispatch, request)
+                pool.submit(connections.close_all)
+                return response.result()
+
+    class Charges(APIView):
+        def post(self, request):
+            effect()
+            return Response(status=201)
+
+    policy = {"idempotency_policy": IdempotencyPolicy(mode=IdempotencyMode.LEASED)}
+    site.add(type("Charges", (IdempotencyMixin, TimeLimited, Charges), policy).as_view())
+    assert "another thread" in str(site.send().exc_info[1])
+    site.add(type("Charges", (TimeLimited, IdempotencyMixin, Charges), policy).as_view(), "advised")
+    first = site.send(to="/advised/")
+    assert_replays(site.send(to="/advised/"), first)
+    assert (first.status_code, rows()) == (201, 1)
 
 
 @pytest.mark.wide
