@@ -117,6 +117,7 @@ class IdempotentModelAdmin(_ModelAdmin):
                     self.message_user(request, text % {"name": self.opts.verbose_name}, messages.WARNING)
             return response
 
+        check_replay.idempotency_identity = self  # type: ignore[attr-defined]  # Or W026 would warn of the endpoint.
         return check_replay
 
     def _may_send(self, request: HttpRequest, action: str, object_id: str | None) -> bool:

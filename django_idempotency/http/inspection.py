@@ -129,8 +129,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             endpoints=frozenset(
                 (policy.endpoint or name, method) for method in methods.intersection(policy.methods or methods)
             ),
-            # The pages of a ModelAdmin that add and change share their endpoint on purpose.
-            identity=id(getattr(origin, "__self__", origin) if view.is_in_admin else origin),
+            identity=id(own_attribute(view.view, "idempotency_identity") or origin),
             asks_middleware=True,
             models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
             meant_for=frozenset(meant_for),

@@ -123,8 +123,9 @@ def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed, a
     assert ([send().status_code for _ in range(2)], admin_user.logentry_set.count()) == ([302, 422], 1)
 
 
-@pytest.mark.urls(__name__)
-def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint():
+def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint(settings):
+    own_page = path("new/", site.admin_view(site.get_model_admin(Group).add_view))
+    settings.ROOT_URLCONF = (*urlpatterns, own_page)
     protections = protections_of(views_in_use())
     assert (len(protections) > 1, list(shared_names(protections))) == (True, [])
 
