@@ -31,7 +31,7 @@ from ..http.atomic_requests import leads_to, transactions_of
 from ..http.bodies import stop_keeping
 from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
-from ..http.requests import has_key
+from ..http.requests import has_key, read_method_overrides
 from ..storage.errors import is_out_of_reach
 from .policies import actions_of, find_policy
 from .responses import (
@@ -161,20 +161,20 @@ class Guard:
         """Claim the key and run the handler, or return a placeholder for the replacement."""
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
-        if self._replacement is not None:
-            # Without the body: it is about all calls, and the dispatch may keep or render it for each of them.
-            return make_placeholder(HttpResponse(status=self._replacement.status_code))
+        if (sent := self._replacement) is not None:
+            # With empty data: the body is about all calls, and the dispatch may keep or render it for each of them.
+            return make_placeholder(HttpResponse("{}", status=sent.status_code, headers=sent.headers))
         request = args[0] if args else self._view.request
         policy = find_policy(self._view, method, handler, request)
         self._calls += 1
-        self._is_running, self._exception, earlier = True, None, self._exception
+        self._is_running, self._exception = True, None
         try:
             if self._exchange.is_in_charge:  # An earlier call has dealt with the key.
-                self._exchange.require_claim(earlier)
+                self._exchange.require_claim()
             elif policy is None:
                 stop_keeping(self._request)
             else:
-                endpoint = self._name_endpoint(policy.endpoint)
+                endpoint = self._name_endpoint((request.method or "").lower(), policy.endpoint)
                 unusual = _name_if_unusual(self._view, request, method, handler)
                 source = _ViewSource(request, policy, endpoint, view=self._view, unusual_handler=unusual)
                 self._replacement = self._exchange.admit(source)
@@ -209,12 +209,13 @@ class Guard:
         try:
             policy = find_policy(self._view, method, getattr(self._view, method, None), self._view.request)
         except Exception:  # noqa: BLE001 - The policy may need the caller, or something else that initial() has not set.
-            return self._name_endpoint() if method.upper() in UNSAFE_METHODS else None
-        return None if policy is None else self._name_endpoint(policy.endpoint)
+            return self._name_endpoint(method) if method.upper() in UNSAFE_METHODS else None
+        return None if policy is None else self._name_endpoint(method, policy.endpoint)
 
-    def _name_endpoint(self, named: str | None = None) -> str:
-        # The view may change the method and its action, and then differently for a retry, as an upsert does.
-        method = self._sent_method if self._sent_method.upper() in UNSAFE_METHODS else self._method
+    def _name_endpoint(self, method: str, named: str | None = None) -> str:
+        # By what the client has asked for. The view may choose another method or action for a retry, as an upsert does.
+        if self._sent_method.upper() in UNSAFE_METHODS and not read_method_overrides(self._request):
+            method = self._sent_method
         return endpoint_name(_name_of(type(self._view)), actions_of(self._view).get(method), method, named)
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:

@@ -112,6 +112,8 @@ class Exchange:
         """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
         self._of_function: Callable[[], Exception | None] = lambda: None
         """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
+        self._failure: Callable[[], Exception] = TransactionConflict
+        """Returns the error that has prevented the claim."""
 
     def __enter__(self) -> Self:
         self._thread = threading.get_ident()
@@ -122,6 +124,7 @@ class Exchange:
             if error is not None:
                 self.abandon(error)
         finally:
+            self._failure = TransactionConflict  # The traceback leads back here, and would keep the request alive.
             self._transactions.give_back()
             stop_keeping(self._request)  # A middleware may log the beginning of what a stranger has sent.
 
@@ -134,21 +137,24 @@ class Exchange:
         try:
             with keep_place(self._request, source.request):
                 request = self._read(source)
-            stop_keeping(self._request)
             self.is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)
+        except Exception as error:
+            # With this traceback, which would grow each time that the error is raised again.
+            self._failure = partial(error.with_traceback, error.__traceback__)
+            raise
         finally:
+            stop_keeping(self._request)
             if self.is_in_charge and self._claim is None:
                 self._hide_fields()
 
-    def require_claim(self, caught: Exception | None) -> None:
-        """Call this before a handler runs once more.
+    def require_claim(self) -> None:
+        """Call this before a handler runs once more. If ``admit`` has failed, its error is raised again.
 
-        :param caught: what the last call has raised. It is raised again if it has prevented the claim.
         :raises TransactionConflict: the transaction of the claim is gone, so the writes would commit at once.
         """
         if self._claim is None:
-            raise caught or TransactionConflict
+            raise self._failure()
         self._claim.require_session()
 
     def _hide_fields(self) -> None:
@@ -227,10 +233,10 @@ class Exchange:
         return KeyedRequest(scope, key, content, age_on_arrival(self._request, key, source.policy))
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
-        if threading.get_ident() != self._thread:
+        if threading.get_ident() != self._thread and policy.mode is not IdempotencyMode.PHASED:
             raise ImproperlyConfigured(
                 "The handler is called in another thread, so its writes would not commit with the record of its key. "
-                "Move the base class that starts the thread in front of IdempotencyMixin."
+                "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
         try:
             self._transactions.open()

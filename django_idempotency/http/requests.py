@@ -114,9 +114,7 @@ def read_content(
     :param suffix: the format to skip in the path, such as ``.json``.
     :param version: the version to skip in the path.
     """
-    # The view may obey a header that replaces the method.
-    overrides = (request.META[name] for name in _METHOD_OVERRIDES if name in request.META)
-    method, body = " ".join([request.method or "", *overrides]), read_body(request)
+    method, body = " ".join([request.method or "", *read_method_overrides(request)]), read_body(request)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
     with lend_body(request, request if seen is None else seen):  # A lazy authentication may parse the body only now.
         principal = find_user() or ""
@@ -130,7 +128,10 @@ def read_content(
     )
 
 
-_METHOD_OVERRIDES = ("HTTP_X_HTTP_METHOD_OVERRIDE", "HTTP_X_HTTP_METHOD", "HTTP_X_METHOD_OVERRIDE")
+def read_method_overrides(request: HttpRequest) -> list[str]:
+    """Return the headers that ask for another method. The view may obey them."""
+    names = ("HTTP_X_HTTP_METHOD_OVERRIDE", "HTTP_X_HTTP_METHOD", "HTTP_X_METHOD_OVERRIDE")
+    return [request.META[name] for name in names if name in request.META]
 
 
 def _read_header(request: HttpRequest, name: str) -> str:

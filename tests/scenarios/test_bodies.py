@@ -93,6 +93,17 @@ class TestWhoReadsIt:
         response, upload = upload_as_stranger(site)
         assert (response.json(), upload.tell()) == ("xxx", 3)
 
+    @pytest.mark.wide
+    def test_and_code_that_words_a_refusal_of_the_key(self, site):
+        def refuse(self, error):
+            return Response(self.request.read(3).decode(), status=403)
+
+        site.add(viewset(Handling(answers()), {}, permission_classes=[], get_idempotency_error_response=refuse))
+        upload = io.BytesIO(b"x" * 1000)
+        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
+        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        assert (response.json(), upload.tell()) == ("xxx", 3)
+
     @every_framework
     def test_the_view_as_a_whole_whatever_it_is(self, site, way):
         """As a proxy to a storage does."""

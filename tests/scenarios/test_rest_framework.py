@@ -6,6 +6,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from traceback import extract_tb
 from unittest.mock import Mock
 
 import pytest
@@ -982,11 +983,18 @@ def test_a_marked_handler_runs_for_each_item_of_a_list(site, key):
 
 @pytest.mark.wide
 def test_no_item_of_a_list_runs_if_the_scope_has_failed_for_the_first(site):
+    depths = []
+
     class Charges(IdempotencyMixin, ItemByItem):
         idempotency_policy = IdempotencyPolicy(scope=Mock(side_effect=[PermissionDenied, "ann"]))
 
+        def handle_exception(self, exc):
+            depths.append(len(extract_tb(exc.__traceback__)))
+            return super().handle_exception(exc)
+
     site.add(Charges.as_view())
     assert (site.send(body=[("POST", True)] * 3).json(), rows(), records()) == ([403] * 3, 0, 0)
+    assert depths[1] == depths[2], "a base class may log each traceback"
 
 
 @pytest.mark.wide
@@ -995,7 +1003,8 @@ def test_a_replay_does_not_give_each_item_of_a_list_the_data_of_all(site):
 
     class Charges(IdempotencyMixin, ItemByItem):
         def finalize_response(self, request, response, *args):
-            seen.append(response.data)
+            if REPLAYED in response:
+                seen.append(response.data)
             return super().finalize_response(request, response, *args)
 
     site.add(Charges.as_view())
@@ -1003,7 +1012,7 @@ def test_a_replay_does_not_give_each_item_of_a_list_the_data_of_all(site):
     first = site.send(body=items)
     replay = site.send(body=items)
     assert_replays(replay, first)
-    assert (seen[3:], replay.data) == ([first.json(), None, None], first.json())
+    assert (seen, replay.data) == ([first.json(), {}, {}], first.json())
 
 
 @pytest.mark.wide
@@ -1024,15 +1033,50 @@ def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(sit
 
 
 @pytest.mark.wide
+def test_a_method_that_a_header_asks_for_names_the_endpoint(site):
+    class Charges(IdempotencyMixin, APIView):
+        def initial(self, request):
+            request.method = request.headers.get("X-HTTP-Method-Override", request.method)
+            super().initial(request)
+
+        def patch(self, request):
+            effect()
+            return Response()
+
+    site.add(Charges.as_view())
+    assert site.send(method="PATCH").status_code == 200
+    assert (problem(site.send(headers={"X-HTTP-Method-Override": "PATCH"})), rows()) == ("key-reused", 1)
+
+
+class TimeLimited:
+    def dispatch(self, request):
+        with ThreadPoolExecutor(1) as pool:
+            response = pool.submit(super().dispatch, request)
+            pool.submit(connections.close_all)
+            return response.result()
+
+
+@pytest.mark.wide
+def test_an_operation_may_run_in_another_thread(site):
+    @operation("rest_framework.in_thread")
+    def pay(op):
+        return op.finish(lambda: {"row": str(effect().pk)}, status=201)
+
+    class Charges(IdempotencyMixin, TimeLimited, APIView):
+        idempotency_policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
+
+        def post(self, request):
+            return Response(pay().data, status=201)
+
+    site.add(Charges.as_view())
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, rows()) == (201, 1)
+
+
+@pytest.mark.wide
 def test_a_handler_in_another_thread_is_refused_unless_the_mixin_runs_there_too(site):
     """The seal would commit on one connection, and the effect on the other one never."""
-
-    class TimeLimited:
-        def dispatch(self, request):
-            with ThreadPoolExecutor(1) as pool:
-                response = pool.submit(super().dispatch, request)
-                pool.submit(connections.close_all)
-                return response.result()
 
     class Charges(APIView):
         def post(self, request):
