@@ -96,7 +96,9 @@ class Guard:
         try:
             with self._exchange, self._exchange.outage_refused(self._find_unclaimed):
                 self._guard_handlers()
-                return self._finish(self._dispatch(dispatch, args, kwargs))
+                response = self._finish(self._dispatch(dispatch, args, kwargs))
+                self._refuse_loop(response)
+                return response
         except IdempotencyError as error:
             if not self._exchange.is_refusal(error):
                 raise
@@ -238,6 +240,20 @@ class Guard:
             # after the commit, and a retry receives only the representation in it.
             return self._exchange.finish(response, self._exception, partial(capture_page, view=self._view))
         return self._exchange.finish(response, self._exception)
+
+    def _refuse_loop(self, response: HttpResponseBase) -> None:
+        """Refuse a ``dispatch`` that calls the mixin for each item. Each would get the success of the first one."""
+        # Only with the header: items that have keys of their own may be duplicates indeed.
+        if response.status_code >= 400 or self._exchange.scope_and_key is None or not has_key(self._request):
+            return
+        answered = vars(self._view).setdefault("_idempotency_answered", set())
+        answer = self._request, self._exchange.scope_and_key
+        if answer in answered and self._replacement is not None:
+            raise ImproperlyConfigured(
+                f"The dispatch() of {type(self._view).__qualname__} calls that of IdempotencyMixin several times with "
+                "one key, so only the first call would run. Move the loop to a base class after the mixin."
+            )
+        answered.add(answer)
 
     def _refuse_late(self, error: IdempotencyError) -> HttpResponseBase:
         """Return a refusal that was found after ``dispatch``, as ``dispatch`` would have returned it."""

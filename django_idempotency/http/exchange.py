@@ -110,6 +110,8 @@ class Exchange:
         self._session = SessionKeeper(request)
         self.is_in_charge = False
         """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
+        self.scope_and_key: tuple[str, str] | None = None
+        """What names the record of the request, once it is known."""
         self._of_function: Callable[[], Exception | None] = lambda: None
         """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
         self._failure: Callable[[], Exception] = TransactionConflict
@@ -238,6 +240,7 @@ class Exchange:
                 "The handler is called in another thread, so its writes would not commit with the record of its key. "
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
+        self.scope_and_key = request.scope, request.key
         try:
             self._transactions.open()
             claimed = claim_key(request, policy, self._transactions)

@@ -42,7 +42,7 @@ from rest_framework.versioning import (
 from rest_framework.views import APIView, exception_handler
 from rest_framework.viewsets import ModelViewSet, ViewSet
 
-from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency import Decision, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
@@ -1013,6 +1013,45 @@ def test_a_replay_does_not_give_each_item_of_a_list_the_data_of_all(site):
     replay = site.send(body=items)
     assert_replays(replay, first)
     assert (seen, replay.data) == ([first.json(), {}, {}], first.json())
+
+
+class LoopInFront(IdempotencyMixin, APIView):
+    def dispatch(self, request):
+        for self.item in json.loads(request.body):
+            response = super().dispatch(request)
+        return response
+
+    def post(self, request):
+        effect()
+        return Response(status=201)
+
+
+@pytest.mark.wide
+def test_a_loop_in_front_of_the_mixin_does_not_report_the_success_of_one_item_for_all(site):
+    site.add(LoopInFront.as_view())
+    for _ in ("first", "retry"):
+        assert "Move the loop" in str(site.send(body=["a", "b"]).exc_info[1])
+
+
+@pytest.mark.wide
+def test_unless_each_item_has_its_own_key(site):
+    site.add(type("Events", (LoopInFront,), {"get_idempotency_key": lambda view, *_: view.item}).as_view())
+    assert (site.send(None, ["a", "b", "a"]).status_code, rows()) == (201, 2)
+    assert [site.send(body=["c", "d"]).status_code for _ in ("first", "retry")] == [201, 201]
+    assert rows() == 4
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("status", [402, 204], ids=["a recorded refusal", "a released success"])
+def test_or_the_first_item_has_recorded_no_success(site, status):
+    class Charges(LoopInFront):
+        idempotency_policy = IdempotencyPolicy(outcomes=OutcomeRules(by_status={204: Decision.RELEASE}))
+
+        def post(self, request):
+            return Response(status=status)
+
+    site.add(Charges.as_view())
+    assert (site.send(body=["a", "b"]).status_code, records()) == (status, status == 402)
 
 
 @pytest.mark.wide
