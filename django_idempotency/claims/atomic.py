@@ -29,7 +29,7 @@ from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
 from ..storage.errors import error_class, is_in_broken_transaction, may_hide_outage, transient_cause
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
-from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit
+from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit, restore
 from .claim import Claim, HandlerResult, is_rolled_back
 from .transactions import Block, run_dropped_hooks
 
@@ -106,6 +106,7 @@ class TransactionalClaim(Claim):
     def _notice_trouble(self) -> None:
         """Call this after the view, and before a rollback, which makes Django forget that there were errors."""
         for connection in self.transactions.connections:
+            restore(connection)
             self._trouble = self._trouble.and_on(connection)
 
     def _notice_marks(self) -> None:

@@ -29,7 +29,14 @@ from ..core.progress import Progress, Step, StepKind
 from ..core.states import Record, State
 from ..failpoints import hit_failpoint
 from ..storage.errors import is_out_of_reach
-from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit, within_test_case
+from ..storage.transactions import (
+    commits_by_hand,
+    mark_beginning,
+    not_left_open,
+    require_commit,
+    restore,
+    within_test_case,
+)
 from .answers import (
     Answer,
     CallInTransaction,
@@ -80,13 +87,20 @@ class Op:
     def _commit_phase(self, name: str, fn: Callable[[], Any]) -> Step:
         hit_failpoint("before_phase", name)
         with self._committing(f"the phase {name!r}", lambda record: record.progress and record.progress.step(name)):
-            result = as_document(fn(), f"the result of the phase {name!r}")
+            result = as_document(self._run_in_transaction(fn), f"the result of the phase {name!r}")
             step = Step(name, StepKind.PHASE, done=True, result=result, compensating=self._compensating)
             progress = self._write(step)
             hit_failpoint("before_phase_commit", name)
         self._set_progress(progress)
         hit_failpoint("after_phase", name)
         return step
+
+    def _run_in_transaction(self, fn: Callable[[], Any]) -> Any:
+        connection = connections[self._claim.store.alias]
+        try:
+            return fn()
+        finally:
+            restore(connection)
 
     def call(self, name: str, fn: Callable[[str], Any]) -> Any:
         """Send a request to another system, outside any transaction.
@@ -170,7 +184,7 @@ class Op:
             )
         _check_headers(headers)
         with self._committing("op.finish", lambda record: record.state is State.SEALED):
-            answer = Answer(status, as_document(fn(), "the result of finish", in_order=False))
+            answer = Answer(status, as_document(self._run_in_transaction(fn), "the result of finish", in_order=False))
             sent = as_response(status, answer.data, headers)
             self._claim.seal(pack_response(sent, self._claim.policy), durable=self._durable)
         self._claim.sealed = sent

@@ -81,6 +81,20 @@ def is_used(connection: BaseDatabaseWrapper) -> bool:
     return is_begun(connection) or bool(connection.run_on_commit)
 
 
+def restore(connection: BaseDatabaseWrapper) -> None:
+    """Make Django use ``connection`` again, if code of the project has made it switch to another one.
+
+    A thread gets a new one when it starts an event loop, as the synchronous API of Playwright does. The record would
+    commit there, and the effect never.
+    """
+    other = connections[connection.alias]
+    # A project may give each tenant its own connection. Later requests must not get this one then.
+    if other is not connection and other.settings_dict is connection.settings_dict:
+        connections[connection.alias], connection.close_at = connection, 0
+        other.close()
+        logger.warning("The connection to %r was replaced, so later writes were outside the transaction.", other.alias)
+
+
 def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> None:
     """Check that a COMMIT will commit. For a broken transaction, Django and PostgreSQL roll back silently.
 

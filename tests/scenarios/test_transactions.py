@@ -43,6 +43,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from django_idempotency.storage.connecting import own_connection
+from django_idempotency.storage.transactions import restore
 from example_project.payments.models import Transfer
 from tests.support import invoices
 
@@ -891,6 +892,44 @@ def test_a_view_that_connects_anew_commits_no_half_of_its_writes(site, mode, is_
     site.add(function(Handling(transfer), {"mode": mode}))
     assert (site.send().status_code, rows(), records()) == (status, 0, 0)
     assert "connect" not in vars(connections["default"])
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("where", ["ATOMIC", "LEASED", "phase", "finish"])
+def test_a_view_that_gets_another_connection_commits_or_undoes_what_it_wrote_before(site, where):
+    """Django gives one to a thread that starts an event loop, as Playwright does."""
+    errors = [RuntimeError]
+
+    def write():
+        effect()
+        del connections["default"]
+        if errors:
+            raise errors.pop()
+
+    @operation(f"transactions.another_connection.{where}")
+    def pay(op):
+        op.phase("first", write if where == "phase" else dict)
+        return op.finish(write if where == "finish" else dict)
+
+    run, mode = (write, where.lower()) if where.isupper() else (pay, "phased")
+
+    def handle(call):
+        run()
+        return Reply(201)
+
+    site.add(function(Handling(handle), {"mode": IdempotencyMode(mode)}))
+    assert (site.send().status_code in (500, 503), rows()) == (True, 0)
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, rows(), connection.in_atomic_block) == (201, 1, False)
+    assert connection.close_at == 0, "a project may have changed the settings too"
+
+
+@pytest.mark.wide
+def test_a_connection_that_a_project_has_taken_away_from_a_tenant_is_not_put_back():
+    usual = connections["default"]
+    restore(usual.copy())
+    assert connections["default"] is usual
 
 
 @postgres_only
