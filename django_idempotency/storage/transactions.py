@@ -91,8 +91,10 @@ def restore(connection: BaseDatabaseWrapper) -> None:
     # A project may give each tenant its own connection. Later requests must not get this one then.
     if other is not connection and other.settings_dict is connection.settings_dict:
         connections[connection.alias], connection.close_at = connection, 0
-        other.close()
-        logger.warning("The connection to %r was replaced, so later writes were outside the transaction.", other.alias)
+        if other.connection is not None:  # It has not seen what was written before, so an update may be lost.
+            logger.error("The connection to %r was replaced, and queries ran outside the transaction.", other.alias)
+            connection.set_rollback(True)
+            other.close()
 
 
 def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> None:

@@ -898,13 +898,12 @@ def test_a_view_that_connects_anew_commits_no_half_of_its_writes(site, mode, is_
 @pytest.mark.parametrize("where", ["ATOMIC", "LEASED", "phase", "finish"])
 def test_a_view_that_gets_another_connection_commits_or_undoes_what_it_wrote_before(site, where):
     """Django gives one to a thread that starts an event loop, as Playwright does."""
-    errors = [RuntimeError]
+    afterwards = iter([Mock(side_effect=RuntimeError), Transfer.objects.exists])
 
     def write():
         effect()
         del connections["default"]
-        if errors:
-            raise errors.pop()
+        next(afterwards, dict)()
 
     @operation(f"transactions.another_connection.{where}")
     def pay(op):
@@ -918,7 +917,8 @@ def test_a_view_that_gets_another_connection_commits_or_undoes_what_it_wrote_bef
         return Reply(201)
 
     site.add(function(Handling(handle), {"mode": IdempotencyMode(mode)}))
-    assert (site.send().status_code in (500, 503), rows()) == (True, 0)
+    for _ in ("it fails", "it uses the other connection"):
+        assert (site.send().status_code in (500, 503), rows()) == (True, 0)
     first = site.send()
     assert_replays(site.send(), first)
     assert (first.status_code, rows(), connection.in_atomic_block) == (201, 1, False)
