@@ -22,7 +22,7 @@ from rest_framework.request import Request
 from rest_framework.views import APIView
 
 from ..claims.claim import find_current_claim
-from ..core.errors import IdempotencyError
+from ..core.errors import IdempotencyError, MalformedKey
 from ..core.fingerprint import Content
 from ..core.keys import check_key
 from ..core.policy import UNSAFE_METHODS
@@ -31,7 +31,7 @@ from ..http.atomic_requests import leads_to, transactions_of
 from ..http.bodies import stop_keeping
 from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
-from ..http.requests import has_key, read_method_overrides
+from ..http.requests import has_key, read_key, read_method_overrides
 from ..storage.errors import is_out_of_reach
 from .policies import actions_of, find_policy
 from .responses import (
@@ -165,7 +165,7 @@ class Guard:
             return handler(*args, **kwargs)
         if (sent := self._replacement) is not None:
             # With empty data: the body is about all calls, and the dispatch may keep or render it for each of them.
-            return make_placeholder(HttpResponse("{}", status=sent.status_code, headers=sent.headers))
+            return make_placeholder(HttpResponse(b"{}", status=sent.status_code, headers=sent.headers))
         request = args[0] if args else self._view.request
         policy = find_policy(self._view, method, handler, request)
         self._calls += 1
@@ -216,7 +216,8 @@ class Guard:
 
     def _name_endpoint(self, method: str, named: str | None = None) -> str:
         # By what the client has asked for. The view may choose another method or action for a retry, as an upsert does.
-        if self._sent_method.upper() in UNSAFE_METHODS and not read_method_overrides(self._request):
+        is_asked_for = method in map(str.lower, read_method_overrides(self._request))
+        if self._sent_method.upper() in UNSAFE_METHODS and not is_asked_for:
             method = self._sent_method
         return endpoint_name(_name_of(type(self._view)), actions_of(self._view).get(method), method, named)
 
@@ -243,12 +244,12 @@ class Guard:
 
     def _refuse_loop(self, response: HttpResponseBase) -> None:
         """Refuse a ``dispatch`` that calls the mixin for each item. Each would get the success of the first one."""
-        # Only with the header: items that have keys of their own may be duplicates indeed.
-        if response.status_code >= 400 or self._exchange.scope_and_key is None or not has_key(self._request):
+        if response.status_code >= 400 or self._exchange.scope_and_key is None:
             return
-        answered = vars(self._view).setdefault("_idempotency_answered", set())
-        answer = self._request, self._exchange.scope_and_key
-        if answer in answered and self._replacement is not None:
+        scope, key = self._exchange.scope_and_key
+        answered, answer = vars(self._view).setdefault("_idempotency_answered", set()), (self._request, scope, key)
+        # Only for the key in the header: items that have keys of their own may be duplicates indeed.
+        if answer in answered and self._replacement is not None and _is_in_header(key, self._request):
             raise ImproperlyConfigured(
                 f"The dispatch() of {type(self._view).__qualname__} calls that of IdempotencyMixin several times with "
                 "one key, so only the first call would run. Move the loop to a base class after the mixin."
@@ -272,6 +273,13 @@ class Guard:
         response = self._view.get_idempotency_error_response(error)
         render_refusal(response, self._view)
         return response
+
+
+def _is_in_header(key: str, request: HttpRequest) -> bool:
+    try:
+        return read_key(request) == key
+    except MalformedKey:
+        return False
 
 
 def is_guarded(view: IdempotencyMixin) -> bool:

@@ -1036,9 +1036,8 @@ def test_a_loop_in_front_of_the_mixin_does_not_report_the_success_of_one_item_fo
 @pytest.mark.wide
 def test_unless_each_item_has_its_own_key(site):
     site.add(type("Events", (LoopInFront,), {"get_idempotency_key": lambda view, *_: view.item}).as_view())
-    assert (site.send(None, ["a", "b", "a"]).status_code, rows()) == (201, 2)
-    assert [site.send(body=["c", "d"]).status_code for _ in ("first", "retry")] == [201, 201]
-    assert rows() == 4
+    statuses = [site.send(header, ["a", "b", "a"]).status_code for header in (None, "a-key", '"malformed')]
+    assert (statuses, rows()) == ([201] * 3, 2)
 
 
 @pytest.mark.wide
@@ -1055,7 +1054,8 @@ def test_or_the_first_item_has_recorded_no_success(site, status):
 
 
 @pytest.mark.wide
-def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(site):
+@pytest.mark.parametrize("headers", [{}, {"X-HTTP-Method-Override": "PUT"}], ids=["plain", "override"])
+def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(site, headers):
     class Upsert(APIView):
         def dispatch(self, request):
             request.method = "PATCH" if rows() else "POST"
@@ -1068,7 +1068,11 @@ def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(sit
         patch = post
 
     site.add(type("Charges", (IdempotencyMixin, Upsert), {}).as_view())
-    assert (site.send().status_code, problem(site.send()), rows()) == (201, "key-reused", 1)
+    assert (site.send(headers=headers).status_code, problem(site.send(headers=headers)), rows()) == (
+        201,
+        "key-reused",
+        1,
+    )
 
 
 @pytest.mark.wide
