@@ -88,9 +88,10 @@ def restore(connection: BaseDatabaseWrapper) -> None:
     commit there, and the effect never.
     """
     other = connections[connection.alias]
-    # A project may give each tenant its own connection. Later requests must not get this one then.
+    # Not if the project has switched to another database, such as that of a tenant, on purpose.
     if other is not connection and other.settings_dict is connection.settings_dict:
-        connections[connection.alias], connection.close_at = connection, 0
+        connections[connection.alias] = connection
+        connection.close_at = 0  # The settings may have changed too, so the next request connects anew.
         if other.connection is not None:  # It has not seen what was written before, so an update may be lost.
             logger.error("The connection to %r was replaced, and queries ran outside the transaction.", other.alias)
             connection.set_rollback(True)

@@ -1041,6 +1041,14 @@ def test_unless_each_item_has_its_own_key(site):
 
 
 @pytest.mark.wide
+def test_or_its_own_scope(site):
+    site.add(type("Accounts", (LoopInFront,), {"get_idempotency_scope": lambda view, *_: view.item}).as_view())
+    first = site.send(body=["a", "b"])
+    assert_replays(site.send(body=["a", "b"]), first)
+    assert (first.status_code, rows()) == (201, 2)
+
+
+@pytest.mark.wide
 @pytest.mark.parametrize("status", [402, 204], ids=["a recorded refusal", "a released success"])
 def test_or_the_first_item_has_recorded_no_success(site, status):
     class Charges(LoopInFront):
