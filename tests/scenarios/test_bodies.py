@@ -99,9 +99,7 @@ class TestWhoReadsIt:
             return Response(self.request.read(3).decode(), status=403)
 
         site.add(viewset(Handling(answers()), {}, permission_classes=[], get_idempotency_error_response=refuse))
-        upload = io.BytesIO(b"x" * 1000)
-        sent = {"headers": {KEY: "a-key"}, "wsgi.input": upload}
-        response = site.client(None).generic("POST", "/things/", upload.getvalue(), **sent)
+        response, upload = upload_as_stranger(site)
         assert (response.json(), upload.tell()) == ("xxx", 3)
 
     @every_framework

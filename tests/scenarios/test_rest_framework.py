@@ -1055,10 +1055,12 @@ def test_or_the_first_item_has_recorded_no_success(site, status):
         idempotency_policy = IdempotencyPolicy(outcomes=OutcomeRules(by_status={204: Decision.RELEASE}))
 
         def post(self, request):
-            return Response(status=status)
+            return Response(status=201 if self.item == "new" else status)
 
     site.add(Charges.as_view())
     assert (site.send(body=["a", "b"]).status_code, records()) == (status, status == 402)
+    site.send("another-key", ["a", "new"])
+    assert IdempotencyKey.objects.get(key="another-key").response_status == (402 if status == 402 else 201)
 
 
 @pytest.mark.wide
@@ -1076,11 +1078,8 @@ def test_a_view_that_chooses_another_method_for_the_retry_does_not_run_again(sit
         patch = post
 
     site.add(type("Charges", (IdempotencyMixin, Upsert), {}).as_view())
-    assert (site.send(headers=headers).status_code, problem(site.send(headers=headers)), rows()) == (
-        201,
-        "key-reused",
-        1,
-    )
+    first, retry = site.send(headers=headers), site.send(headers=headers)
+    assert (first.status_code, problem(retry), rows()) == (201, "key-reused", 1)
 
 
 @pytest.mark.wide
