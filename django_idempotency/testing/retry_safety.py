@@ -140,6 +140,12 @@ class _Trial:
             sent.append(self._count_outside())
             _let_leases_expire()
         responses = self._send_at_once(at_once)
+        if (
+            self.effects() == self.before
+        ):  # A busy database can turn them all away, and then there is nothing to replay.
+            _let_leases_expire()
+            responses.append(self._send())
+            self._note("the same request, alone", responses[-1:])
         sent.append(self._count_outside())
         again = self._send()
         self._note("the same request, as if no response had arrived", [again])

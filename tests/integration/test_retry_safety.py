@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from threading import Thread
+from threading import Thread, current_thread
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -186,6 +186,17 @@ def test_callers_who_differ_by_a_header_and_share_a_scope(fault_of, check):
     assert not any("caller" in each for each in check(own, user=None, **keys).not_tried)
 
 
+def test_requests_at_once_that_are_all_turned_away_are_no_fault(check):
+    alone, protected = current_thread(), idempotent_view(pay)
+
+    def pay_unless_busy(request):
+        return protected(request) if current_thread() is alone else JsonResponse({}, status=503)
+
+    report = str(check(pay_unless_busy))
+    assert "4 times at once: 503, 503, 503, 503. Effects: 0" in report
+    assert "as if no response had arrived: 201 replayed. Effects: 1" in report
+
+
 def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):
     lock, protected = tmp_path / "lock", idempotent_view(pay)
 
@@ -209,7 +220,7 @@ def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):
 @pytest.mark.full
 def test_killed_workers_of_a_view_whose_keys_are_in_another_database(any_alias, check, sqlite_file, settings):
     made = LaboratoryFile(sqlite_file)
-    alias = made.session()
+    alias = made.session(options={"timeout": 20})  # The workers take turns, also on a busy machine.
     try:
         settings.IDEMPOTENCY = {"DATABASES": ("default", alias)}
         view = idempotent_view(using=alias, mode=IdempotencyMode.LEASED)(pay_nothing)
