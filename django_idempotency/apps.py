@@ -8,6 +8,7 @@ class IdempotencyConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
+        import logging
         import os
         from contextlib import suppress
 
@@ -19,6 +20,9 @@ class IdempotencyConfig(AppConfig):
         from .monitoring import counting  # noqa: F401
         from .retention import coverage
 
+        # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
+        # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
+        logging.getLogger("django_idempotency").disabled = False
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )

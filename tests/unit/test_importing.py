@@ -71,5 +71,19 @@ assert threading.active_count() == 1
     assert (ran.returncode, ran.stderr) == (0, "")
 
 
+@pytest.mark.wide
+def test_an_import_in_the_settings_does_not_silence_the_log():
+    script = """
+import logging, django
+from django.conf import settings
+from django_idempotency.schedules import beat_schedule
+
+settings.configure(INSTALLED_APPS=['django_idempotency'], LOGGING={'version': 1, 'disable_existing_loggers': True})
+django.setup()
+logging.getLogger('django_idempotency').error('A hook has failed.')
+"""
+    assert python(script).stderr == "A hook has failed.\n"
+
+
 def test_what_is_public_is_listed():
     assert all(hasattr(django_idempotency, name) for name in django_idempotency.__all__)
