@@ -216,8 +216,9 @@ class Claim:
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
         if why := transient_cause(error):
-            # The traceback shows which statement it was. It may run into its time limit in each retry.
-            logger.warning("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
+            # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
+            # which may run into its time limit in each retry.
+            logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
             if not keeps_session(error):
                 self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error

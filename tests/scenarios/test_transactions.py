@@ -840,6 +840,7 @@ class TestWhatDoesNotReturn:
         site.add(viewset(Handling(handle, answers()), {"mode": mode}))
         assert problem(site.send()) == "transaction-conflict"
         assert 'cursor.execute("SELECT pg_sleep(5)")' in caplog.text
+        assert [each.levelname for each in caplog.records if each.exc_info] == ["ERROR"], "for an error tracker"
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
