@@ -11,6 +11,7 @@ from django.db import connections, router, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import RequestFactory
 from django.utils import timezone
+from rest_framework.authtoken.models import TokenProxy
 
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
@@ -95,6 +96,11 @@ def test_the_table_of_a_many_to_many_field_follows_its_model(eu):
         return HttpResponse(" ".join(router.db_for_write(each.through) for each in (Group.permissions, User.groups)))
 
     assert post(look, eu).content.decode() == f"{eu} default"
+
+
+def test_a_proxy_follows_its_concrete_model(eu, settings):
+    settings.DATABASE_ROUTERS = [KeyRouter("authtoken.Token")]
+    assert post(lambda request: HttpResponse(router.db_for_write(TokenProxy)), eu).content.decode() == eu
 
 
 def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
