@@ -140,9 +140,9 @@ class _Trial:
             sent.append(self._count_outside())
             _let_leases_expire()
         responses = self._send_at_once(at_once)
-        if (
-            self.effects() == self.before
-        ):  # A busy database can turn them all away, and then there is nothing to replay.
+        if self.effects() == self.before and all(each.status_code in (409, 503) for each in responses):
+            # A busy database can turn them all away, and then there is nothing to replay yet.
+            self.report.not_tried.append("a race that one request wins: all were told to retry. Run the check again")
             _let_leases_expire()
             responses.append(self._send())
             self._note("the same request, alone", responses[-1:])

@@ -86,6 +86,11 @@ def pay_nothing(request):
     return JsonResponse({}, status=201)
 
 
+def pay_and_say_nothing(request):
+    pay(request)
+    return pay_nothing(request)
+
+
 def pay_in_steps(request):
     return JsonResponse(takes_keys().data, status=201)
 
@@ -186,15 +191,18 @@ def test_callers_who_differ_by_a_header_and_share_a_scope(fault_of, check):
     assert not any("caller" in each for each in check(own, user=None, **keys).not_tried)
 
 
-def test_requests_at_once_that_are_all_turned_away_are_no_fault(check):
-    alone, protected = current_thread(), idempotent_view(pay)
+def test_requests_at_once_may_all_be_told_to_retry_but_not_be_dropped(check, fault_of):
+    alone, protected = current_thread(), idempotent_view(pay_and_say_nothing)
 
-    def pay_unless_busy(request):
-        return protected(request) if current_thread() is alone else JsonResponse({}, status=503)
+    def busy_with(status):
+        return lambda request: protected(request) if current_thread() is alone else JsonResponse({}, status=status)
 
-    report = str(check(pay_unless_busy))
+    report = str(check(busy_with(503)))
     assert "4 times at once: 503, 503, 503, 503. Effects: 0" in report
     assert "as if no response had arrived: 201 replayed. Effects: 1" in report
+    assert "a race that one request wins" in report
+    assert "4 times at once: 201, 201, 201, 201. Effects: 0" in fault_of(busy_with(201))
+    assert "a race that one request wins" not in str(check(protected, kill=True, at_once=1)), "its winner was killed"
 
 
 def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):
