@@ -205,6 +205,23 @@ def test_requests_at_once_may_all_be_told_to_retry_but_not_be_dropped(check, fau
     assert "a race that one request wins" not in str(check(protected, kill=True, at_once=1)), "its winner was killed"
 
 
+def test_a_lease_that_such_a_request_leaves_behind_is_not_waited_for(check):
+    alone, claims = current_thread(), []
+
+    @idempotent_view(mode=IdempotencyMode.LEASED, endpoint="pay")
+    def protected(request):
+        claims.append(IdempotencyKey.objects.get(state="in_flight"))
+        return pay(request)
+
+    def too_busy_to_release(request):
+        if current_thread() is alone:
+            return protected(request)
+        IdempotencyKey.objects.bulk_create(claims[:1], ignore_conflicts=True)
+        return JsonResponse({}, status=503)
+
+    assert "the same request, alone: 201. Effects: 1" in check(too_busy_to_release, at_once=2).tried
+
+
 def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):
     lock, protected = tmp_path / "lock", idempotent_view(pay)
 
