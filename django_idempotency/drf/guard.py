@@ -28,7 +28,7 @@ from ..core.keys import check_key
 from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
-from ..http.bodies import stop_keeping
+from ..http.bodies import hides_broken_body, stop_keeping
 from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
 from ..http.requests import has_key, read_key, read_method_overrides
@@ -137,7 +137,7 @@ class Guard:
         def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
             if is_out_of_reach(exc) and self._find_unclaimed():
                 raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
-            if isinstance(exc, UnreadablePostError) and not self._calls:
+            if (isinstance(exc, UnreadablePostError) and not self._calls) or hides_broken_body(exc, self._request):
                 exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
             stop_keeping(self._request)  # The exception handler may log the beginning of a stranger's upload.

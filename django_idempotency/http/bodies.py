@@ -29,7 +29,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
 from django.db.models import Model
-from django.http import HttpRequest, UnreadablePostError
+from django.http import HttpRequest, RawPostDataException, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_str
@@ -167,12 +167,22 @@ def _is_file(stream: Any) -> bool:
 
 
 @contextmanager
-def broken_body_refused() -> Iterator[None]:
+def broken_body_refused(request: HttpRequest) -> Iterator[None]:
     """:raises MalformedBody: the code inside has read a body of which a part is missing."""
     try:
         yield
-    except UnreadablePostError as error:
-        raise MalformedBody(_BROKEN_OFF) from error
+    except Exception as error:
+        if isinstance(error, UnreadablePostError) or hides_broken_body(error, request):
+            raise MalformedBody(_BROKEN_OFF) from error
+        raise
+
+
+def hides_broken_body(error: Exception, request: HttpRequest) -> bool:
+    """Return ``True`` if ``error`` blames an earlier read, and the connection has broken during it.
+
+    Django's protection against CSRF reads the body first, and swallows the error that would say so.
+    """
+    return isinstance(error, RawPostDataException) and _has_ended_early(request)
 
 
 @contextmanager
@@ -287,11 +297,10 @@ def read_body(request: HttpRequest) -> Body:
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = _is_parsed(request)
-    with broken_body_refused():
+    with broken_body_refused(request):
         file = stream.file if isinstance(stream, _UnreadBody) else stream
-        # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
-        is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
-    if not is_whole:
+    # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
+    if _has_ended_early(request):
         raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
@@ -324,6 +333,15 @@ def _is_cut_off(request: Any) -> bool:
             json.loads(request.body)
             return False
     return True
+
+
+def _has_ended_early(request: HttpRequest) -> bool:
+    """Return ``True`` if somebody has read the stream of the server, and a part was missing, ``False`` otherwise."""
+    stream = getattr(request, "_stream", None)
+    try:
+        return getattr(stream, "_pos", inf) < _find_least_length(request, stream) and not request.read(1)
+    except UnreadablePostError:
+        return True
 
 
 def _find_least_length(request: HttpRequest, stream: Any) -> int:

@@ -13,9 +13,9 @@ from urllib.parse import urlencode
 
 import pytest
 from django.db import connection
-from django.http import UnreadablePostError
+from django.http import RawPostDataException, UnreadablePostError
 from django.test import RequestFactory
-from rest_framework.authentication import BaseAuthentication
+from rest_framework.authentication import BaseAuthentication, CSRFCheck
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission, IsAuthenticated
 from rest_framework.response import Response
@@ -205,6 +205,12 @@ class TestWhoReadsIt:
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
         assert (response.status_code, handler.entered) == (400, 0)
 
+    @pytest.mark.wide
+    def test_nor_is_the_client_blamed_if_a_middleware_has_consumed_its_beginning(self, site):
+        view = function(Handling(answers()), {"key": from_body("id")})
+        site.add(lambda request: request.read(1) and view(request))
+        assert site.send(body=b'{"id": 7}').exc_info[0] is RawPostDataException
+
     def test_nor_does_a_view_whose_keys_are_only_observed(self, site, settings):
         settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
         handler = Handling(answers())
@@ -219,6 +225,37 @@ class TestWhoReadsIt:
         sent = {"wsgi.input": io.BytesIO(b'{"id"')}
         response = site.client("ann").generic("POST", "/things/", b'{"id": 7}', "application/json", **sent)
         assert (problem(response), handler.entered) == ("malformed-body", 0)
+
+
+class Reset(io.RawIOBase):
+    """A body whose server raises an error when the client has gone."""
+
+    def read(self, *size):
+        raise ConnectionResetError
+
+
+@pytest.mark.wide
+class TestBrokenOffDuringTheCsrfCheck:
+    """Django swallows the error of that read. The next one blames the server, which would mail its admins."""
+
+    @staticmethod
+    def send(site, stream, policy, **members):
+        def check_csrf(view, request):  # as SessionAuthentication does
+            assert CSRFCheck(Response).process_view(request, None, (), {}) is None
+
+        site.add(viewset(lambda call: Reply(201, call.data), policy, check_permissions=check_csrf, **members))
+        client, token = site.client("ann"), "a" * 32
+        client.handler.enforce_csrf_checks, client.cookies["csrftoken"] = True, token
+        sent = {"headers": {"X-CSRFToken": token}, "wsgi.input": stream}
+        return client.generic("POST", "/things/", b'{"id": 7}', "application/json", **sent)
+
+    @pytest.mark.parametrize("make_stream", [io.BytesIO, Reset], ids=["quietly", "with an error"])
+    def test_a_body_with_the_key_is_refused(self, site, make_stream):
+        assert problem(self.send(site, make_stream(), {"key": from_body("id")})) == "malformed-body"
+
+    def test_so_is_one_that_was_kept_until_the_policy_was_known(self, site):
+        response = self.send(site, io.BytesIO(), {}, get_idempotency_policy=lambda view: None)
+        assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
 
 
 def test_an_unreadable_body_is_answered_as_without_a_key(site):
