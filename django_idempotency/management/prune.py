@@ -1,7 +1,7 @@
 """Remove expired records: drop partitions whose time is over, or delete rows if the database has no partitions.
 
-Run it hourly, as the owner of the table. It blocks no request, and if it is interrupted, the next run goes on from
-there. It ends with status 3 if a partition needs review.
+Run it hourly, as the owner of the table. It is safe while requests are served, and if it is interrupted, the next run
+goes on from there. It ends with status 3 if a partition needs review.
 """
 
 from __future__ import annotations
