@@ -28,6 +28,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
+from django.core.handlers.wsgi import LimitedStream
 from django.db.models import Model
 from django.http import HttpRequest, RawPostDataException, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
@@ -178,11 +179,13 @@ def broken_body_refused(request: HttpRequest) -> Iterator[None]:
 
 
 def hides_broken_body(error: Exception, request: HttpRequest) -> bool:
-    """Return ``True`` if ``error`` blames an earlier read, and the connection has broken during it.
+    """Return ``True`` if ``error`` comes from an earlier ``request.body`` that has failed, ``False`` otherwise.
 
-    Django's protection against CSRF reads the body first, and swallows the error that would say so.
+    Django's protection against CSRF reads the body first, and swallows the error of a broken connection.
     """
-    return isinstance(error, RawPostDataException) and _has_ended_early(request)
+    stream = getattr(request, "_stream", None)
+    # request.body always closes the stream of the server, and replaces it only if it succeeds.
+    return isinstance(error, RawPostDataException) and isinstance(stream, LimitedStream) and stream.closed
 
 
 @contextmanager
@@ -299,8 +302,9 @@ def read_body(request: HttpRequest) -> Body:
     is_parsed = _is_parsed(request)
     with broken_body_refused(request):
         file = stream.file if isinstance(stream, _UnreadBody) else stream
-    # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
-    if _has_ended_early(request):
+        # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
+        is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
+    if not is_whole:
         raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
@@ -333,15 +337,6 @@ def _is_cut_off(request: Any) -> bool:
             json.loads(request.body)
             return False
     return True
-
-
-def _has_ended_early(request: HttpRequest) -> bool:
-    """Return ``True`` if somebody has read the stream of the server, and a part was missing, ``False`` otherwise."""
-    stream = getattr(request, "_stream", None)
-    try:
-        return getattr(stream, "_pos", inf) < _find_least_length(request, stream) and not request.read(1)
-    except UnreadablePostError:
-        return True
 
 
 def _find_least_length(request: HttpRequest, stream: Any) -> int:

@@ -209,7 +209,8 @@ class TestWhoReadsIt:
     def test_nor_is_the_client_blamed_if_a_middleware_has_consumed_its_beginning(self, site):
         view = function(Handling(answers()), {"key": from_body("id")})
         site.add(lambda request: request.read(1) and view(request))
-        assert site.send(body=b'{"id": 7}').exc_info[0] is RawPostDataException
+        response = site.send(body=b'{"id": 7}')
+        assert (response.exc_info[0], response.wsgi_request.read()) == (RawPostDataException, b'"id": 7}')
 
     def test_nor_does_a_view_whose_keys_are_only_observed(self, site, settings):
         settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
