@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from datetime import timedelta
 from unittest.mock import Mock
 
@@ -469,6 +470,19 @@ def test_not_found_decides_nothing_where_it_takes_none(workshop):
     assert "takes no keys" in swept.reason
     assert (workshop.record(called).state, len(workshop.sent)) == (State.IN_FLIGHT, 1)
     assert workshop.effects == ["reserved"]
+
+
+@pytest.mark.wide
+def test_an_operation_that_catches_every_error_does_not_put_that_review_off(workshop):
+    def pay_out(op):
+        with suppress(Exception):
+            op.call("send", workshop.send("send", TimeoutError()))
+        return op.finish(lambda: None)
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay_out, resolver=look_up(DidNotHappen())))
+    workshop.lapse()
+    assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.NEEDS_REVIEW], 1)
 
 
 @pytest.mark.full
