@@ -99,7 +99,8 @@ def operation(
         unanswered request again. The reversal must also hold if that request arrives later, because its owner may have
         been suspended before it was sent.
     :param call_timeout: the longest time that a call takes.
-    :param downstream_retention: how long the other system remembers a key.
+    :param downstream_retention: how long the other system remembers a key. After three quarters of that time, a call is
+        neither sent again nor reversed.
     :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice ``call_timeout``).
     :param fields: of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes, body_codec, using and
         fingerprint. The others belong to a view.

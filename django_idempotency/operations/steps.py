@@ -22,9 +22,9 @@ from ..claims.transactions import isolate_hooks, run_dropped_hooks
 from ..core.contexts import contextmanager
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable, as_document
-from ..core.errors import OutcomeUnknown
+from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.headers import is_header_name, may_be_replayed
-from ..core.operations import Definition, may_send_again
+from ..core.operations import Definition, may_send_again, overdue
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import Record, State
 from ..failpoints import hit_failpoint
@@ -65,6 +65,8 @@ class Op:
         self._done: set[str] = set()
         """The names of the steps that this run has ended."""
         self._has_lost_connection = False
+        self._too_late: NeedsReview | None = None
+        """Why a call of the reversal was not sent. The record does not show it, and no other step may follow."""
 
     @property
     def call_timeout(self) -> float:
@@ -153,6 +155,8 @@ class Op:
         except Exception as error:
             self._claim.has_lost_session |= is_out_of_reach(error)
             raise
+        if self._compensating:
+            self._refuse_late_reversal(now)
         if started is not None and not may_send_again(self._definition, started, now=now):
             raise MayNotSendAgain(
                 f"the call {name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
@@ -169,6 +173,17 @@ class Op:
             self._set_progress(self._advance(before))
         self._require_same_connection()
         return step
+
+    def _refuse_late_reversal(self, now: float) -> None:
+        """:raises NeedsReview: the other system may have forgotten the call. It would find nothing to reverse."""
+        # The call that is reversed has no answer, unless the reversal has sent it again.
+        call = next(step for step in self._progress.steps if not step.done or step.compensating)
+        if overdue(self._definition, call, now=now):
+            self._too_late = NeedsReview(
+                f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
+                f"(downstream_retention={self._definition.downstream_retention})"
+            )
+            raise self._too_late
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
         """Run ``fn`` in the last transaction, and seal the key with its result.
@@ -226,6 +241,8 @@ class Op:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
             raise OutcomeUnknown from self._claim.unconfirmed
+        if self._too_late is not None:
+            raise self._too_late
         self._require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")

@@ -583,6 +583,58 @@ def test_an_effect_is_reversed_and_the_client_hears_of_it(workshop):
     assert workshop.effects == ["given back", "reserved"]
 
 
+def test_nothing_is_reversed_when_the_other_side_may_soon_forget(workshop):
+    """It would find nothing to reverse, and the client would hear that a payment was given back."""
+
+    def pay(op, *, amount):
+        op.call("authorise", workshop.send("authorise"))
+        op.call("capture", workshop.send("capture", TimeoutError()))
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay, void=reversed_by(workshop), downstream_retention=RETENTION), amount=5)
+    workshop.lapse()
+    sent_ago(workshop, timedelta(hours=18, minutes=1))
+    swept = workshop.swept()
+    assert (swept.outcome, len(workshop.sent), workshop.effects) == (SweepOutcome.NEEDS_REVIEW, 2, [])
+    assert "'capture' is too old to be reversed" in swept.reason
+
+
+@pytest.mark.wide
+def test_nor_can_the_reversal_catch_that_refusal_and_finish(workshop):
+    def void(op, *, amount):
+        with suppress(Exception):
+            op.call("void", workshop.send("void"))
+        return op.finish(lambda: None, status=409)
+
+    stale(workshop, [TimeoutError()], void=void, downstream_retention=RETENTION)
+    sent_ago(workshop, timedelta(hours=19))
+    assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.NEEDS_REVIEW], 1)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("answers", "outcome"),
+    [(["voided"], SweepOutcome.FINISHED), ([TimeoutError(), "voided"], SweepOutcome.NEEDS_REVIEW)],
+    ids=["answered", "unanswered"],
+)
+def test_a_reversal_that_began_in_time_ends_late_only_if_it_has_nothing_to_send(workshop, answers, outcome):
+    fails = [True]
+    reverse = reversed_by(workshop, fails=fails, answers=answers)
+
+    def void(op, *, amount):
+        op.call("authorise", workshop.send("authorise"))
+        return reverse(op, amount=amount)
+
+    stale(workshop, [TimeoutError()], void=void, downstream_takes_keys=True, downstream_retention=RETENTION)
+    sent_ago(workshop, timedelta(hours=17))
+    assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
+    sent_ago(workshop, timedelta(hours=2))
+    workshop.lapse()
+    workshop.change(sweep_after=timezone.now())
+    fails.clear()
+    assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([outcome], 3)
+
+
 @pytest.mark.parametrize("takes_keys", [True, False])
 def test_a_reversal_that_has_begun_goes_on_whoever_comes(workshop, takes_keys):
     """A retry that went forward from there would tell of a payment that has been given back."""
