@@ -13,7 +13,7 @@ from functools import cached_property, lru_cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.http import HttpRequest, HttpResponse, UnreadablePostError
+from django.http import HttpRequest, HttpResponse, RawPostDataException, UnreadablePostError
 from django.http.response import HttpResponseBase
 from django.utils import functional
 from rest_framework import exceptions
@@ -28,7 +28,7 @@ from ..core.keys import check_key
 from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
-from ..http.bodies import hides_broken_body, stop_keeping
+from ..http.bodies import has_broken_off, stop_keeping
 from ..http.exchange import Exchange, KeySource
 from ..http.layers import dotted_path
 from ..http.requests import has_key, read_key, read_method_overrides
@@ -51,6 +51,8 @@ Handler = Callable[..., HttpResponseBase]
 logger = logging.getLogger("django_idempotency")
 
 _PROPERTIES = (property, cached_property, functional.cached_property)
+
+_INCOMPLETE = "The body is incomplete."
 
 
 class Guard:
@@ -137,8 +139,9 @@ class Guard:
         def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
             if is_out_of_reach(exc) and self._find_unclaimed():
                 raise exc  # for outage_refused. An exception handler of the project may make 500 of any error.
-            if (isinstance(exc, UnreadablePostError) and not self._calls) or hides_broken_body(exc, self._request):
-                exc = exceptions.ParseError("The body is incomplete.")  # Otherwise, any stranger could cause a 500.
+            is_second_read = isinstance(exc, RawPostDataException) and has_broken_off(self._request)
+            if (isinstance(exc, UnreadablePostError) or is_second_read) and not self._calls:
+                exc = exceptions.ParseError(_INCOMPLETE)  # Otherwise, any stranger could cause a 500.
             self._has_failed = True
             stop_keeping(self._request)  # The exception handler may log the beginning of a stranger's upload.
             return handle_exception(exc, *args, **kwargs)
@@ -180,7 +183,7 @@ class Guard:
                 unusual = _name_if_unusual(self._view, request, method, handler)
                 source = _ViewSource(request, policy, endpoint, view=self._view, unusual_handler=unusual)
                 self._replacement = self._exchange.admit(source)
-            return handler(*args, **kwargs) if self._replacement is None else make_placeholder(self._replacement)
+            return self._run(handler, args, kwargs)
         except Exception as error:
             self._exchange.note_raised(error)
             if self._exchange.is_refusal(error):
@@ -194,6 +197,13 @@ class Guard:
         finally:
             self._is_running = False
             self._exchange.keep_resets()
+
+    def _run(self, handler: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
+        if self._replacement is not None:
+            return make_placeholder(self._replacement)
+        if has_broken_off(self._request):  # The handler could take the body for an empty one.
+            raise exceptions.ParseError(_INCOMPLETE)
+        return handler(*args, **kwargs)
 
     def _abandon(self, error: IdempotencyError) -> IdempotencyError:
         """Roll back, and return the error to send."""

@@ -30,7 +30,7 @@ from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUpload
 from django.core.files.uploadhandler import FileUploadHandler
 from django.core.handlers.wsgi import LimitedStream
 from django.db.models import Model
-from django.http import HttpRequest, RawPostDataException, UnreadablePostError
+from django.http import HttpRequest, UnreadablePostError
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_str
@@ -113,13 +113,15 @@ class _UnreadBody:
         self._request._stream = self.source  # noqa: SLF001
         try:
             shutil.copyfileobj(self._request, file, _CHUNK)
+            # If the connection broke, some servers end the body without an error.
+            if file.tell() < _find_least_length(self._request, self.source):
+                raise UnreadablePostError("The connection ended before the body was complete.")  # noqa: TRY301
         except UnreadablePostError as error:
+            if isinstance(self.source, LimitedStream):
+                self.source.close()  # as request.body would, which has_broken_off relies on
             raise without_arguments(error) from error.__cause__
         except OSError as error:  # Django would take it for a broken connection, and blame the client.
             raise RuntimeError("The body could not be kept in a temporary file.") from without_arguments(error)
-        # If the connection broke, some servers end the body without an error.
-        if file.tell() < _find_least_length(self._request, self.source):
-            raise UnreadablePostError("The connection ended before the body was complete.")
         # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
         if file.tell() and "wsgi.input" in self._request.META:
             self._request.META["wsgi.input"] = file
@@ -167,25 +169,23 @@ def _is_file(stream: Any) -> bool:
     return isinstance(stream, SpooledTemporaryFile | io.BytesIO | io.BufferedRandom)
 
 
+def has_broken_off(request: HttpRequest) -> bool:
+    """Return ``True`` if an earlier read of the whole body has failed, ``False`` otherwise.
+
+    Django's protection against CSRF swallows that error, and the body looks empty or consumed afterwards.
+    """
+    stream = getattr(request, "_stream", None)
+    # request.body closes the stream of the server even if it fails.
+    return isinstance(stream, LimitedStream) and stream.closed and getattr(stream, "_pos", inf) < stream.limit
+
+
 @contextmanager
-def broken_body_refused(request: HttpRequest) -> Iterator[None]:
+def broken_body_refused() -> Iterator[None]:
     """:raises MalformedBody: the code inside has read a body of which a part is missing."""
     try:
         yield
-    except Exception as error:
-        if isinstance(error, UnreadablePostError) or hides_broken_body(error, request):
-            raise MalformedBody(_BROKEN_OFF) from error
-        raise
-
-
-def hides_broken_body(error: Exception, request: HttpRequest) -> bool:
-    """Return ``True`` if ``error`` comes from an earlier ``request.body`` that has failed, ``False`` otherwise.
-
-    Django's protection against CSRF reads the body first, and swallows the error of a broken connection.
-    """
-    stream = getattr(request, "_stream", None)
-    # request.body always closes the stream of the server, and replaces it only if it succeeds.
-    return isinstance(error, RawPostDataException) and isinstance(stream, LimitedStream) and stream.closed
+    except UnreadablePostError as error:
+        raise MalformedBody(_BROKEN_OFF) from error
 
 
 @contextmanager
@@ -193,7 +193,10 @@ def lend_body(request: HttpRequest, seen: Any) -> Iterator[None]:
     """Let the code inside read the body. The view can read it as if nobody had.
 
     :param seen: the request that this code gets. That of the REST framework may have a stream of its own.
+    :raises UnreadablePostError: the connection has broken during an earlier read.
     """
+    if has_broken_off(request):
+        raise UnreadablePostError(_BROKEN_OFF)
     keep_readable(request)
     is_parsed = _is_parsed(request)
     _rewind(request, is_parsed=is_parsed)  # A permission may have read the body before.
@@ -300,7 +303,7 @@ def read_body(request: HttpRequest) -> Body:
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     is_parsed = _is_parsed(request)
-    with broken_body_refused(request):
+    with broken_body_refused():
         file = stream.file if isinstance(stream, _UnreadBody) else stream
         # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
         is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)

@@ -223,7 +223,7 @@ class Exchange:
 
     def _read_keyed(self, source: KeySource) -> KeyedRequest | None:
         # Each of the three steps can be code of the project, which may query the database or read the body.
-        with outage_reported(), broken_body_refused(self._request):
+        with outage_reported(), broken_body_refused():
             if (key := source.read_key()) is None:
                 return None
             with lend_body(self._request, source.request):

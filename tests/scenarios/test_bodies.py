@@ -8,6 +8,7 @@ import io
 import json
 import time
 from contextlib import closing
+from copy import copy
 from unittest.mock import patch
 from urllib.parse import urlencode
 
@@ -206,11 +207,20 @@ class TestWhoReadsIt:
         assert (response.status_code, handler.entered) == (400, 0)
 
     @pytest.mark.wide
-    def test_nor_is_the_client_blamed_if_a_middleware_has_consumed_its_beginning(self, site):
-        view = function(Handling(answers()), {"key": from_body("id")})
-        site.add(lambda request: request.read(1) and view(request))
-        response = site.send(body=b'{"id": 7}')
-        assert (response.exc_info[0], response.wsgi_request.read()) == (RawPostDataException, b'"id": 7}')
+    def test_nor_is_the_client_blamed_if_a_permission_reads_it_twice(self, site):
+        def read_twice(view, request):
+            assert request.read(1) + request.body
+
+        site.add(viewset(Handling(answers()), {"required": False}, check_permissions=read_twice))
+        assert site.send(None).exc_info[0] is RawPostDataException
+
+    @pytest.mark.wide
+    def test_nor_if_a_copy_of_a_request_without_a_key_has_read_all_of_it(self, site):
+        def read_copy(view, request):
+            assert copy(request._request).body
+
+        site.add(viewset(lambda call: Reply(201, {}), {"required": False}, check_permissions=read_copy))
+        assert site.send(None).status_code == 201
 
     def test_nor_does_a_view_whose_keys_are_only_observed(self, site, settings):
         settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
@@ -237,10 +247,10 @@ class Reset(io.RawIOBase):
 
 @pytest.mark.wide
 class TestBrokenOffDuringTheCsrfCheck:
-    """Django swallows the error of that read. The next one blames the server, which would mail its admins."""
+    """Django swallows the error of that read. The next one would find nothing, or blame the server."""
 
     @staticmethod
-    def send(site, stream, policy, **members):
+    def send(site, stream, policy, content_type="application/json", **members):
         def check_csrf(view, request):  # as SessionAuthentication does
             assert CSRFCheck(Response).process_view(request, None, (), {}) is None
 
@@ -248,14 +258,20 @@ class TestBrokenOffDuringTheCsrfCheck:
         client, token = site.client("ann"), "a" * 32
         client.handler.enforce_csrf_checks, client.cookies["csrftoken"] = True, token
         sent = {"headers": {"X-CSRFToken": token}, "wsgi.input": stream}
-        return client.generic("POST", "/things/", b'{"id": 7}', "application/json", **sent)
+        return client.generic("POST", "/things/", b'{"id": 7}', content_type, **sent)
 
     @pytest.mark.parametrize("make_stream", [io.BytesIO, Reset], ids=["quietly", "with an error"])
     def test_a_body_with_the_key_is_refused(self, site, make_stream):
         assert problem(self.send(site, make_stream(), {"key": from_body("id")})) == "malformed-body"
 
     def test_so_is_one_that_was_kept_until_the_policy_was_known(self, site):
-        response = self.send(site, io.BytesIO(), {}, get_idempotency_policy=lambda view: None)
+        """The view would get an empty form."""
+        form = "multipart/form-data; boundary=b"
+        response = self.send(site, io.BytesIO(), {}, form, get_idempotency_policy=lambda view: None)
+        assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
+
+    def test_and_one_that_code_in_front_reads_again(self, site):
+        response = self.send(site, io.BytesIO(), {}, get_idempotency_policy=lambda view: view.request.body)
         assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
 
 
