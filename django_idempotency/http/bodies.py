@@ -176,7 +176,8 @@ def has_broken_off(request: HttpRequest) -> bool:
     """
     stream = getattr(request, "_stream", None)
     # request.body closes the stream of the server even if it fails.
-    return isinstance(stream, LimitedStream) and stream.closed and getattr(stream, "_pos", inf) < stream.limit
+    is_closed = isinstance(stream, LimitedStream) and stream.closed
+    return is_closed and getattr(stream, "_pos", inf) < _find_least_length(request, stream)
 
 
 @contextmanager
