@@ -66,7 +66,7 @@ class Op:
         """The names of the steps that this run has ended."""
         self._has_lost_connection = False
         self._too_late: NeedsReview | None = None
-        """Why a call of the reversal was not sent. The record does not show it, and no other step may follow."""
+        """Why a step of the reversal was refused. The record does not show it, and no other step may follow."""
 
     @property
     def call_timeout(self) -> float:
@@ -241,8 +241,7 @@ class Op:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
             raise OutcomeUnknown from self._claim.unconfirmed
-        if self._too_late is not None:
-            raise self._too_late
+        self._require_timely_reversal()
         self._require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")
@@ -256,6 +255,13 @@ class Op:
             )
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
+
+    def _require_timely_reversal(self) -> None:
+        if self._too_late is not None:
+            raise self._too_late
+        # Whatever its first step is: a phase would give the money back in the books before a call is refused.
+        if self._compensating and not self._progress.compensating:
+            self._refuse_late_reversal(self._claim.store.now())
 
     def _require_same_connection(self) -> None:
         """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.

@@ -600,13 +600,32 @@ def test_nothing_is_reversed_when_the_other_side_may_soon_forget(workshop):
 
 
 @pytest.mark.wide
-def test_nor_can_the_reversal_catch_that_refusal_and_finish(workshop):
+def test_nor_does_a_reversal_begin_that_would_change_the_books_first(workshop):
     def void(op, *, amount):
+        op.phase("give back", lambda: workshop.effect("given back"))
+        return op.finish(lambda: None, status=409)
+
+    stale(workshop, [TimeoutError()], void=void, downstream_retention=RETENTION)
+    sent_ago(workshop, timedelta(hours=19))
+    assert (workshop.sweep_outcomes(), workshop.effects) == ([SweepOutcome.NEEDS_REVIEW], ["reserved"])
+
+
+@pytest.mark.wide
+def test_nor_can_one_that_was_interrupted_catch_the_refusal_of_its_call_and_finish(workshop):
+    killed = [KeyboardInterrupt]
+
+    def void(op, *, amount):
+        op.phase("note", lambda: None)
+        if killed:
+            raise killed.pop()
         with suppress(Exception):
             op.call("void", workshop.send("void"))
         return op.finish(lambda: None, status=409)
 
     stale(workshop, [TimeoutError()], void=void, downstream_retention=RETENTION)
+    with pytest.raises(KeyboardInterrupt):
+        workshop.sweep()
+    workshop.lapse()
     sent_ago(workshop, timedelta(hours=19))
     assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.NEEDS_REVIEW], 1)
 
