@@ -13,6 +13,7 @@ from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
+from django.core.handlers.wsgi import LimitedStream
 from django.db import connection
 from django.http import RawPostDataException, UnreadablePostError
 from django.test import RequestFactory
@@ -217,6 +218,7 @@ class TestWhoReadsIt:
     @pytest.mark.wide
     def test_nor_if_a_copy_of_a_request_without_a_key_has_read_all_of_it(self, site):
         def read_copy(view, request):
+            request._request._stream = LimitedStream(request._request._stream, 10**6)  # a limit, and not the length
             assert copy(request._request).body
 
         site.add(viewset(lambda call: Reply(201, {}), {"required": False}, check_permissions=read_copy))
