@@ -176,8 +176,7 @@ def has_broken_off(request: HttpRequest) -> bool:
     """
     stream = getattr(request, "_stream", None)
     # request.body closes the stream of the server even if it fails.
-    is_closed = isinstance(stream, LimitedStream) and stream.closed
-    return is_closed and getattr(stream, "_pos", inf) < _find_least_length(request, stream)
+    return isinstance(stream, LimitedStream) and stream.closed and _is_short_so_far(request, stream)
 
 
 @contextmanager
@@ -307,7 +306,7 @@ def read_body(request: HttpRequest) -> Body:
     with broken_body_refused():
         file = stream.file if isinstance(stream, _UnreadBody) else stream
         # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
-        is_whole = getattr(file, "_pos", inf) >= _find_least_length(request, file) or request.read(1)
+        is_whole = not _is_short_so_far(request, file) or request.read(1)
     if not is_whole:
         raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
@@ -341,6 +340,11 @@ def _is_cut_off(request: Any) -> bool:
             json.loads(request.body)
             return False
     return True
+
+
+def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
+    """Return ``True`` if the stream of the server has given less than a complete body, ``False`` otherwise."""
+    return getattr(stream, "_pos", inf) < _find_least_length(request, stream)
 
 
 def _find_least_length(request: HttpRequest, stream: Any) -> int:
