@@ -174,17 +174,6 @@ class Op:
         self._require_same_connection()
         return step
 
-    def _refuse_late_reversal(self, now: float) -> None:
-        """:raises NeedsReview: the other system may have forgotten the call. It would find nothing to reverse."""
-        # The call that is reversed has no answer, unless the reversal has sent it again.
-        call = next(step for step in self._progress.steps if not step.done or step.compensating)
-        if overdue(self._definition, call, now=now):
-            self._too_late = NeedsReview(
-                f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
-                f"(downstream_retention={self._definition.downstream_retention})"
-            )
-            raise self._too_late
-
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
         """Run ``fn`` in the last transaction, and seal the key with its result.
 
@@ -241,7 +230,7 @@ class Op:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
             raise OutcomeUnknown from self._claim.unconfirmed
-        self._require_timely_reversal()
+        self._check_reversal()
         self._require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")
@@ -256,12 +245,24 @@ class Op:
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
 
-    def _require_timely_reversal(self) -> None:
+    def _check_reversal(self) -> None:
+        """Refuse the first step of a late reversal, and each step after one that was refused."""
         if self._too_late is not None:
             raise self._too_late
-        # Whatever its first step is: a phase would give the money back in the books before a call is refused.
+        # Each call is checked too. But a phase in front of it would have given the money back in the books by then.
         if self._compensating and not self._progress.compensating:
             self._refuse_late_reversal(self._claim.store.now())
+
+    def _refuse_late_reversal(self, now: float) -> None:
+        """:raises NeedsReview: the other system may have forgotten the call. It would find nothing to reverse."""
+        # The call that is reversed has no answer, unless the reversal has sent it again.
+        call = next(step for step in self._progress.steps if not step.done or step.compensating)
+        if overdue(self._definition, call, now=now):
+            self._too_late = NeedsReview(
+                f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
+                f"(downstream_retention={self._definition.downstream_retention})"
+            )
+            raise self._too_late
 
     def _require_same_connection(self) -> None:
         """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.

@@ -288,11 +288,11 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
     if isinstance(resolution, Unknown):
         raise _NotKnownYet(resolution.reason)
     if isinstance(resolution, DidNotHappen):
-        # No proof: the old owner may have been suspended just before it sent the call. So the call is sent again. Its
-        # derived key makes it take effect once, whichever request comes first.
+        # No proof: the old owner may have been suspended just before it sent the call.
         if definition.void is None and not definition.downstream_takes_keys:
             # op.call would refuse it too, but the operation may catch that error.
             raise NeedsReview(f"the call {open_call.name!r} may not be sent again: the other system takes no keys")
+        # The call is reversed, or sent again. Its derived key makes it take effect once, whichever request comes first.
         return definition.void is not None
     if not isinstance(resolution, Happened):
         raise MisusedOperation(f"The resolver of {definition.name!r} must return Happened, DidNotHappen or Unknown.")
