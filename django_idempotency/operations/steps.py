@@ -65,8 +65,8 @@ class Op:
         self._done: set[str] = set()
         """The names of the steps that this run has ended."""
         self._has_lost_connection = False
-        self._too_late: NeedsReview | None = None
-        """Why a step of the reversal was refused. The record does not show it, and no other step may follow."""
+        self._refusal: NeedsReview | None = None
+        """Why this run may take no further step. The record does not show it."""
 
     @property
     def call_timeout(self) -> float:
@@ -158,10 +158,12 @@ class Op:
         if self._compensating:
             self._refuse_late_reversal(now)
         if started is not None and not may_send_again(self._definition, started, now=now):
-            raise MayNotSendAgain(
+            refusal = MayNotSendAgain(
                 f"the call {name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
                 f"one (downstream_retention={self._definition.downstream_retention})"
             )
+            # Outside a reversal, a resolver may still find out what became of the call.
+            raise self._insist_on(refusal) if self._compensating else refusal
         step = started or Step(name, StepKind.CALL, key=self.derived_key(name), started_at=now)
         # A reversal begins with its first step, even if that call was sent before.
         compensating = step.compensating or self._compensating
@@ -203,11 +205,13 @@ class Op:
                 f"The name of a step must have 1 to {_LONGEST_NAME} printable characters, not {name!r}."
             )
         if name in self._done:
-            raise OperationChanged(f"The step {name!r} was reached twice; in a loop, give each turn a name of its own.")
+            raise self._insist_on(
+                OperationChanged(f"The step {name!r} was reached twice; in a loop, give each turn a name of its own.")
+            )
         self._begun.add(name)
         step = self._progress.step(name)
         if step is not None and step.kind is not kind:
-            raise OperationChanged(f"The step {name!r} was recorded as a {step.kind.value}.")
+            raise self._insist_on(OperationChanged(f"The step {name!r} was recorded as a {step.kind.value}."))
         if step is None or not step.done:
             self._check_order(f"the step {name!r}", again=step)
         return step
@@ -230,7 +234,11 @@ class Op:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
             raise OutcomeUnknown from self._claim.unconfirmed
-        self._check_reversal()
+        if self._refusal is not None:
+            raise self._refusal
+        # Each call is checked too. But a phase in front of it would have given the money back in the books by then.
+        if self._compensating and not self._progress.compensating:
+            self._refuse_late_reversal(self._claim.store.now())
         self._require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")
@@ -239,30 +247,26 @@ class Op:
             # A reversal repeats only its own steps, not those that it reverses.
             others = [step for step in others if step.compensating]
         if missed := [step.name for step in others if step.name not in self._begun]:
-            raise OperationChanged(
-                f"Recorded, and not reached any more by {self._progress.operation} before {what}: {', '.join(missed)}."
-            )
+            where = f"by {self._progress.operation} before {what}"
+            raise self._insist_on(OperationChanged(f"Recorded, and not reached any more {where}: {', '.join(missed)}."))
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
-
-    def _check_reversal(self) -> None:
-        """Refuse the first step of a late reversal, and each step after one that was refused."""
-        if self._too_late is not None:
-            raise self._too_late
-        # Each call is checked too. But a phase in front of it would have given the money back in the books by then.
-        if self._compensating and not self._progress.compensating:
-            self._refuse_late_reversal(self._claim.store.now())
 
     def _refuse_late_reversal(self, now: float) -> None:
         """:raises NeedsReview: the other system may have forgotten the call. It would find nothing to reverse."""
         # The call that is reversed has no answer, unless the reversal has sent it again.
         call = next(step for step in self._progress.steps if not step.done or step.compensating)
         if overdue(self._definition, call, now=now):
-            self._too_late = NeedsReview(
+            refusal = NeedsReview(
                 f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
                 f"(downstream_retention={self._definition.downstream_retention})"
             )
-            raise self._too_late
+            raise self._insist_on(refusal)
+
+    def _insist_on(self, refusal: NeedsReview) -> NeedsReview:
+        """Return ``refusal``, which each new step raises again: the operation may catch it and go on."""
+        self._refusal = refusal
+        return refusal
 
     def _require_same_connection(self) -> None:
         """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.

@@ -673,6 +673,29 @@ def test_what_the_code_does_not_know_any_more_needs_review_and_not_guessed(works
     assert [step for step, _ in workshop.sent] == ["authorise"]
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("steps", "reason"),
+    [
+        ([("phase", "reserve"), ("phase", "authorise")], "was recorded as a call"),
+        ([("phase", "reserve"), ("call", "authorise"), ("call", "authorise")], "was reached twice"),
+        ([("phase", "check"), ("phase", "reserve"), ("call", "authorise")], "not reached any more"),
+    ],
+    ids=["another kind", "twice", "a new step in front"],
+)
+def test_code_that_catches_that_refusal_cannot_finish_without_the_step(workshop, steps, reason):
+    def new(op, *, amount):
+        for kind, name in steps:
+            with suppress(Exception):
+                getattr(op, kind)(name, lambda *key: None)
+        return op.finish(lambda: None)
+
+    after_a_deployment(workshop, new)
+    swept = workshop.swept()
+    assert swept.outcome is SweepOutcome.NEEDS_REVIEW
+    assert reason in swept.reason
+
+
 def test_a_parameter_that_has_another_name_now_needs_review_too(workshop):
     after_a_deployment(workshop, lambda op, *, total: op.phase("reserve", lambda: 0))
     swept = workshop.swept()

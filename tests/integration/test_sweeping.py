@@ -485,6 +485,21 @@ def test_an_operation_that_catches_every_error_does_not_put_that_review_off(work
     assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.NEEDS_REVIEW], 1)
 
 
+@pytest.mark.wide
+def test_a_call_that_its_operation_tried_in_vain_to_send_again_is_still_looked_up(workshop):
+    def pay_out(op):
+        for _ in range(2):
+            with suppress(Exception):
+                op.call("send", workshop.send("send", TimeoutError()))
+                break
+        return op.finish(lambda: None)
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay_out, resolver=look_up(Happened("paid"))))
+    workshop.lapse()
+    assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.FINISHED], 1)
+
+
 @pytest.mark.full
 def test_a_resolver_is_not_asked_about_phases(workshop, asked):
     fails = [True]
@@ -691,6 +706,20 @@ def test_a_reversal_is_not_looked_up_again(workshop, asked):
     fails.clear()
     assert workshop.sweep_outcomes() == [SweepOutcome.FINISHED]
     assert len(asked) == 1
+
+
+@pytest.mark.wide
+def test_a_reversal_that_catches_every_error_does_not_put_off_the_review_of_its_call(workshop):
+    def void(op, *, amount):
+        with suppress(Exception):
+            op.call("void", workshop.send("void", TimeoutError()))
+        return op.finish(lambda: None, status=409)
+
+    stale(workshop, [TimeoutError()], void=void)
+    assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
+    workshop.lapse()
+    workshop.change(sweep_after=timezone.now())
+    assert (workshop.sweep_outcomes(), len(workshop.sent)) == ([SweepOutcome.NEEDS_REVIEW], 2)
 
 
 @pytest.mark.full
