@@ -9,6 +9,7 @@ from django.conf import settings
 from django.contrib.auth.models import Group, User
 from django.db import connection
 from django.test import Client
+from selenium.webdriver import ActionChains
 
 from tests.support.browser import browsing
 from tests.support.fixtures import committed, quick_flush
@@ -140,8 +141,9 @@ def test_somebody_goes_back_and_sends_the_form_again(browser, form, button, afte
     assert (browser.path, Group.objects.count()) == (after, 1)
 
 
-def test_somebody_goes_back_and_does_not_wait_for_the_pictures_of_the_page(browser):
-    browser.open("/thank/?hurried")
+@pytest.mark.parametrize("script", ["hurried", "still_loading"], ids=["its pictures", "its end"])
+def test_somebody_goes_back_and_does_not_wait_for_the_page(browser, script):
+    browser.open(f"/thank/?{script}")
     fill_in(browser)
     browser.follow(browser.one("button"))
     browser.ask("window.isLeft = true; history.back()")
@@ -159,6 +161,18 @@ def test_somebody_goes_back_and_adds_something_similar(browser, form, button, af
     browser.follow(browser.one(button))
     assert browser.path == after
     assert set(Group.objects.values_list("name", flat=True)) == {"night shift", "night shift 2"}
+
+
+def test_highlighting_what_is_chosen_in_the_admin_is_no_change(browser):
+    browser.open("/shop/auth/group/add/")
+    fill_in(browser)
+    browser.all("#id_permissions_from option")[0].click()
+    browser.one(".selector-add").click()
+    browser.follow(browser.one("[name=_save]"))
+    browser.driver.back()
+    ActionChains(browser.driver).click(browser.one("#id_permissions_to option")).perform()
+    browser.follow(browser.one("[name=_save]"))
+    assert "the first time only" in browser.one("body").text
 
 
 def test_a_function_of_the_page_may_have_the_same_name_as_one_of_the_script(browser):

@@ -29,7 +29,7 @@ class NameForm(forms.Form):
 
 PAGE = """
 {% load idempotency static %}<!doctype html><title>A group</title>
-<script src="{% static "django_idempotency/forms.js" %}" defer></script>
+<script src="{% static "django_idempotency/forms.js" %}"></script>
 <form method="post" id="form">{% csrf_token %}{% idempotency_key %}{{ form }}<button>Add</button></form>
 """
 
@@ -82,6 +82,16 @@ addEventListener("DOMContentLoaded", () => {
     document.querySelector("button").click();
   }
 });
+</script>
+""",
+    "still_loading": """
+<script>
+addEventListener("unload", () => {}); // The Back button fetches the page anew.
+if (performance.getEntriesByType("navigation")[0].type === "back_forward") {
+  window.isLeft = true; // The test waits for the next page.
+  document.querySelector("[name=name]").value = "night shift";
+  document.querySelector("button").click();
+}
 </script>
 """,
     "own_state": '<script>history.replaceState(null, "")</script>',
@@ -157,7 +167,7 @@ def decide(request):
 QUEUE = """
 {% load idempotency static %}<!doctype html><title>A queue</title>
 <script>addEventListener("unload", () => {}) // The Back button fetches the page anew.</script>
-<script src="{% static "django_idempotency/forms.js" %}" defer></script>
+<script src="{% static "django_idempotency/forms.js" %}"></script>
 {% for group in groups %}
 <form method="post" action="{{ group.pk }}/">{% csrf_token %}{% idempotency_key %}<button>{{ group }}</button></form>
 {% endfor %}
@@ -203,6 +213,7 @@ def finish(request, pk):
 
 class Groups(IdempotentModelAdmin):
     save_as = True
+    filter_horizontal = ("permissions",)
 
 
 class Users(IdempotentModelAdmin, UserAdmin):  # type: ignore[type-arg]

@@ -14,26 +14,26 @@
 
   const findAction = (form) => form.getAttribute("action") ?? "";
 
+  // The fields that came with the page.
+  const original = new WeakSet();
+
   function keepKeys() {
-    // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
-    const [visit] = performance.getEntriesByType("navigation");
-    if (isFirstRun && visit?.type !== "back_forward" && readSent()) {
-      writeSent({});
-    }
     const fields = findFields();
-    const original = new WeakSet(fields);
     const descriptions = fields.map(({ form }) => describeForm(form));
     const all = descriptions.flat();
     descriptions.forEach(([exact, ...rough], index) => {
       const position = descriptions.slice(0, index).filter(([other]) => other === exact).length;
       const unambiguous = rough.filter((each) => all.indexOf(each) === all.lastIndexOf(each));
-      keepKey(fields[index], [`${exact} ${position}`, ...unambiguous], original);
+      if (!original.has(fields[index])) {
+        original.add(fields[index]);
+        keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
+      }
     });
   }
 
   // A page that stays may put a fresh form in the place of one that was sent. A spinner or another form does not count.
   // Returns a function that begins to watch for that. Hundreds of forms that all watch would freeze the page.
-  function forgetIfReplaced(field, original) {
+  function forgetIfReplaced(field) {
     const nameFields = ({ form }) => JSON.stringify([...findElements(form)].map(({ name }) => name));
     const [action, names] = [findAction(field.form), nameFields(field)];
     const isOfSameKind = (other) => findAction(other.form) === action && nameFields(other) === names;
@@ -56,7 +56,7 @@
     return [{ action, hidden, buttons }, { action, hidden }, { action, buttons }, { action }].map(hash);
   }
 
-  function keepKey(field, names, original) {
+  function keepKey(field, names) {
     const { form } = field;
     // As they are now: once it is clicked, a script may write "Please wait" on a button.
     const buttons = new Map([...findElements(form)].map((element) => [element, describeButton(element)]));
@@ -69,7 +69,7 @@
     let sentBy = before?.button;
     let unchanged = null;
     let isTouched = false;
-    const watch = forgetIfReplaced(field, original);
+    const watch = forgetIfReplaced(field);
     if (isSent) {
       watch();
     }
@@ -183,7 +183,9 @@
 
   function readContent(form) {
     // A person cannot change a hidden field, but a script can do so all the time, such as with a price or a countdown.
-    const isOfPerson = (name) => !TOKENS.includes(name) && findElements(form).namedItem(name)?.type !== "hidden";
+    // In the admin's filter_horizontal, a person only highlights entries, and a script selects those that are sent.
+    const isOfScript = (name) => findElements(form).namedItem(name)?.matches?.("[type=hidden], [multiple].filtered");
+    const isOfPerson = (name) => !TOKENS.includes(name) && !isOfScript(name);
     const fields = [...new FormData(form)].filter(([name]) => isOfPerson(name));
     // A field without a file has an empty one, whose time is the current one each time.
     const modifiedAt = (value) => value.name && value.lastModified;
@@ -196,9 +198,17 @@
     return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
   }
 
-  // Do not wait for the pictures of the page: somebody may click before they are there.
+  // Somebody who has opened the page anew begins something new. Chromium keeps the state of the old page.
+  const [visit] = performance.getEntriesByType("navigation");
+  if (isFirstRun && visit?.type !== "back_forward" && readSent()) {
+    writeSent({});
+  }
+
   if (document.readyState === "loading") {
-    addEventListener("DOMContentLoaded", keepKeys);
+    // Somebody may click before the pictures are there, or while a slow script holds up the rest of the page.
+    const keepKeysEarly = () => document.readyState === "loading" && keepKeys();
+    addEventListener("submit", keepKeysEarly, { capture: true });
+    document.addEventListener("readystatechange", keepKeys, { once: true });
   } else {
     keepKeys();
   }
