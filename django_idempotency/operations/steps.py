@@ -253,12 +253,12 @@ class Op:
             raise OutcomeUnknown from self._claim.doubt
 
     def _refuse_late_reversal(self, now: float) -> None:
-        """:raises NeedsReview: the other system may have forgotten the call. It would find nothing to reverse."""
-        # The call that is reversed has no answer, unless the reversal has sent it again.
-        call = next(step for step in self._progress.steps if not step.done or step.compensating)
-        if overdue(self._definition, call, now=now):
+        """:raises NeedsReview: the other system may have forgotten a call. It would find nothing to reverse."""
+        # A reversal ends the whole operation, so it must also reverse the calls that have an answer.
+        oldest = next((step for step in self._progress.steps if step.kind is StepKind.CALL and not step.declined), None)
+        if oldest is not None and overdue(self._definition, oldest, now=now):
             refusal = NeedsReview(
-                f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
+                f"the call {oldest.name!r} is too old to be reversed: the other system may have forgotten it "
                 f"(downstream_retention={self._definition.downstream_retention})"
             )
             raise self._insist_on(refusal)

@@ -347,7 +347,7 @@ RETENTION = timedelta(hours=24)
 
 
 def sent_ago(workshop, ago):
-    """As if the call that has no answer had been started so long ago."""
+    """As if each call had been started so much earlier."""
     (row,) = IdempotencyKey.objects.using(workshop.alias).filter(state="in_flight")
     for step in row.steps:
         if step["started_at"] is not None:
@@ -611,7 +611,34 @@ def test_nothing_is_reversed_when_the_other_side_may_soon_forget(workshop):
     sent_ago(workshop, timedelta(hours=18, minutes=1))
     swept = workshop.swept()
     assert (swept.outcome, len(workshop.sent), workshop.effects) == (SweepOutcome.NEEDS_REVIEW, 2, [])
-    assert "'capture' is too old to be reversed" in swept.reason
+    assert "'authorise' is too old to be reversed" in swept.reason
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("answer", "outcome"),
+    [("paid", SweepOutcome.NEEDS_REVIEW), (Declined(), SweepOutcome.FINISHED)],
+    ids=["accepted", "declined"],
+)
+def test_an_old_call_with_an_answer_counts_too_if_it_took_effect(workshop, answer, outcome):
+    fails = [True]
+
+    def pay(op, *, amount):
+        with suppress(Declined):
+            op.call("payout", workshop.send("payout", answer))
+        op.phase("note", lambda: 1 / (not fails))
+        op.call("fee", workshop.send("fee", TimeoutError()))
+
+    called = workshop.declare(pay, void=reversed_by(workshop), downstream_retention=RETENTION)
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called, amount=5)
+    sent_ago(workshop, timedelta(hours=19))
+    fails.clear()
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called, amount=5)
+    workshop.lapse()
+    assert workshop.record(called).progress.open_call.name == "fee"
+    assert workshop.sweep_outcomes() == [outcome]
 
 
 @pytest.mark.wide
