@@ -64,6 +64,9 @@ _LARGEST_JSON = 256 * 1024
 
 _CHUNK = 64 * 1024
 
+_MOST_BUFFERED = 4 * _CHUNK
+"""After a connection was reset, a server such as gunicorn still returns the bytes in its buffer."""
+
 _KEPT_UPLOADS = (InMemoryUploadedFile, TemporaryUploadedFile)
 """A file of another class may be in a remote storage, and be downloaded as soon as it is used."""
 
@@ -177,6 +180,16 @@ def has_broken_off(request: HttpRequest) -> bool:
     stream = getattr(request, "_stream", None)
     # request.body closes the stream of the server even if it fails.
     return isinstance(stream, LimitedStream) and stream.closed and _is_short_so_far(request, stream)
+
+
+def refuse_partial_body(request: Any) -> None:
+    """:raises MalformedBody: Django has read the body or parsed its form, and has taken a part for the whole."""
+    if getattr(request, "_body", None) is not None:
+        is_partial = _is_cut_off(request)
+    else:
+        is_partial = _is_parsed(request) and _ends_early(request, getattr(request, "_stream", None))
+    if is_partial:
+        raise MalformedBody(_BROKEN_OFF)
 
 
 @contextmanager
@@ -306,9 +319,8 @@ def read_body(request: HttpRequest) -> Body:
     with broken_body_refused():
         file = stream.file if isinstance(stream, _UnreadBody) else stream
         # Django may have parsed the form before, as its protection against CSRF does. It takes a part for the whole.
-        is_whole = not _is_short_so_far(request, file) or request.read(1)
-    if not is_whole:
-        raise MalformedBody(_BROKEN_OFF)
+        if _ends_early(request, file):
+            raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
     body = _read_file(request, file)
@@ -340,6 +352,13 @@ def _is_cut_off(request: Any) -> bool:
             json.loads(request.body)
             return False
     return True
+
+
+def _ends_early(request: HttpRequest, stream: Any) -> bool:
+    """Read on in a consumed stream. Return ``True`` if it ends before the body is complete, ``False`` otherwise."""
+    # Not to its end: an upload handler may have refused the rest, which can be huge.
+    has_ended = _is_short_so_far(request, stream) and len(request.read(_MOST_BUFFERED)) < _MOST_BUFFERED
+    return has_ended and _is_short_so_far(request, stream)
 
 
 def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:

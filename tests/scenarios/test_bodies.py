@@ -13,10 +13,13 @@ from unittest.mock import patch
 from urllib.parse import urlencode
 
 import pytest
+from django.core.files.uploadhandler import FileUploadHandler, StopUpload
 from django.core.handlers.wsgi import LimitedStream
 from django.db import connection
 from django.http import RawPostDataException, UnreadablePostError
 from django.test import RequestFactory
+from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
+from django.views.decorators.csrf import csrf_protect
 from rest_framework.authentication import BaseAuthentication, CSRFCheck
 from rest_framework.parsers import BaseParser
 from rest_framework.permissions import BasePermission, IsAuthenticated
@@ -27,7 +30,7 @@ from django_idempotency.core.canonical import parse_exactly
 from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
-from django_idempotency.keys import from_body, from_header
+from django_idempotency.keys import from_body, from_form, from_header
 from tests.support.multipart import multipart
 
 from .site import KEY, REPLAYED, Handling, assert_replays, problem, records
@@ -275,6 +278,59 @@ class TestBrokenOffDuringTheCsrfCheck:
     def test_and_one_that_code_in_front_reads_again(self, site):
         response = self.send(site, io.BytesIO(), {}, get_idempotency_policy=lambda view: view.request.body)
         assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
+
+
+class ResetOnce(io.BytesIO):
+    """As gunicorn, which raises an error when the client has gone, and then returns what it has received before."""
+
+    has_raised = False
+
+    def read(self, *size):
+        if not self.has_raised:
+            self.has_raised = True
+            raise ConnectionResetError
+        return super().read(*size)
+
+
+@pytest.mark.wide
+class TestBrokenOffInFrontOfAPlainView:
+    """The CSRF check has read the form. If a part of it ran as a request without a key, the retry would act again."""
+
+    @staticmethod
+    def send(site, policy, kind, make_stream, **headers):
+        handler = Handling(answers())
+        site.add(csrf_protect(function(handler, {"required": False, **policy})))
+        client, token = site.client("ann"), "a" * 32
+        client.handler.enforce_csrf_checks, client.cookies["csrftoken"] = True, token
+        fields = {"note": "n" * 400, "_idempotency_key": "k" * 32}
+        body = encode_multipart(BOUNDARY, fields) if kind == MULTIPART_CONTENT else urlencode(fields).encode()
+        sent = {"headers": {"X-CSRFToken": token, **headers}, "wsgi.input": make_stream(body[:300])}
+        return problem(client.generic("POST", "/things/", body, kind, **sent)), handler.entered
+
+    @pytest.mark.parametrize("kind", [MULTIPART_CONTENT, "application/x-www-form-urlencoded"])
+    def test_the_key_may_be_in_the_part_that_is_missing(self, site, kind):
+        assert self.send(site, {"key": from_form}, kind, io.BytesIO) == ("malformed-body", 0)
+
+    @pytest.mark.parametrize("policy", [{}, {"key": from_form}], ids=["key in the header", "key in the form"])
+    def test_what_is_left_after_a_reset_is_not_taken_for_the_rest(self, site, policy):
+        key = {"Idempotency-Key": "k" * 32}
+        assert self.send(site, policy, MULTIPART_CONTENT, ResetOnce, **key) == ("malformed-body", 0)
+
+    @pytest.mark.parametrize(("size", "has_rest"), [(100_000, False), (2_000_000, True)], ids=["small", "large"])
+    def test_an_upload_that_the_project_has_stopped_has_not_broken_off(self, site, size, has_rest):
+        class Quota(FileUploadHandler):
+            def new_file(self, *args):
+                raise StopUpload(connection_reset=True)
+
+        view = function(Handling(answers()), {"key": from_form, "required": False})
+
+        def parse_first(request):
+            request.upload_handlers = [Quota()]
+            return request.POST and view(request)
+
+        site.add(parse_first)
+        response = site.client("ann").post("/things/", {"note": "n", "file": io.BytesIO(bytes(size))})
+        assert (response.status_code, bool(response.wsgi_request.read())) == (201, has_rest)
 
 
 def test_an_unreadable_body_is_answered_as_without_a_key(site):
