@@ -67,15 +67,16 @@ def closed_gate():
             cursor.execute("SELECT pg_advisory_unlock(%s)", [GATE])
 
 
-def click_until_another_page_comes(browser, button):
-    """Look at another window between the clicks."""
-    clicking = """
+def click_until_another_page_comes(browser, button, *, first="button.click()"):
+    """Look at another window between the clicks. The pauses grow, or a busy server never gets its page through."""
+    clicking = f"""
         const [button] = arguments;
         window.isLeft = true;
-        setInterval(() => {
-          button.click();
+        const click = (pause) => {{
           dispatchEvent(new Event("blur"));
-        }, 300);
+          setTimeout(() => (button.click(), click(pause * 1.5)), pause);
+        }};
+        setTimeout(() => ({first}, click(300)), 300);
     """
     with closed_gate():
         browser.ask(clicking, browser.one(button))
@@ -166,10 +167,13 @@ def test_somebody_goes_back_and_adds_something_similar(browser, form, button, af
 def test_highlighting_what_is_chosen_in_the_admin_is_no_change(browser):
     browser.open("/shop/auth/group/add/")
     fill_in(browser)
-    browser.all("#id_permissions_from option")[0].click()
-    browser.one(".selector-add").click()
-    browser.follow(browser.one("[name=_save]"))
-    browser.driver.back()
+    browser.one(".selector-chooseall").click()
+    # The page stays: after the Back button, Chromium restores the choice only some of the time.
+    form = browser.one("#group_form")
+    browser.ask('arguments[0].insertAdjacentHTML("afterend", "<iframe name=away>"); arguments[0].target = "away"', form)
+    browser.one("[name=_save]").click()
+    eventually(Group.objects.exists, "the first click takes effect")
+    browser.ask('arguments[0].target = ""', form)
     ActionChains(browser.driver).click(browser.one("#id_permissions_to option")).perform()
     browser.follow(browser.one("[name=_save]"))
     assert "the first time only" in browser.one("body").text
@@ -280,6 +284,29 @@ def test_a_page_that_is_fetched_anew_gets_its_key_back(browser, script):
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 
+def test_a_script_stops_the_first_click_asks_for_more_and_sends_the_form_itself(browser):
+    browser.open("/thank/")
+    fill_in(browser)
+    form = browser.one("form")
+    browser.ask('arguments[0].addEventListener("submit", (event) => event.preventDefault(), { once: true })', form)
+    browser.one("button").click()
+    fill_in(browser, " at the harbour")
+    click_until_another_page_comes(browser, "button", first="button.form.submit()")
+    assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
+
+
+def test_somebody_goes_back_to_the_page_on_which_they_have_corrected_a_form(browser):
+    Group.objects.create(name="night shift")
+    browser.open("/add/")
+    fill_in(browser)
+    browser.follow(browser.one("button"))
+    browser.ask('addEventListener("unload", () => {})')  # The browser does not keep the page as it is.
+    fill_in(browser, " 2")
+    browser.follow(browser.one("button"))
+    browser.driver.back()
+    assert "already exists" in browser.one("body").text
+
+
 def test_a_script_stops_only_the_first_click_and_sends_the_form_without_its_button(browser):
     browser.open("/thank/")
     fill_in(browser)
@@ -371,6 +398,6 @@ def test_forms_that_were_not_sent_cost_nothing_when_the_page_changes(browser):
 
 
 def test_a_text_in_the_state_of_the_history_stays(browser):
-    browser.open("/thank/")
+    browser.open("/thank/?old_browser")
     sending = 'history.replaceState("step 2", ""); new FormData(document.forms[0]); return history.state'
     assert browser.ask(sending) == "step 2"

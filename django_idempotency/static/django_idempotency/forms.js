@@ -91,6 +91,17 @@
     addEventListener("input", ({ isTrusted }) => (isTouched ||= isTrusted), { capture: true });
     addEventListener("blur", () => (isTouched ||= document.activeElement?.tagName === "IFRAME"));
 
+    const forgetChanges = () => {
+      unchanged = null;
+      isTouched = false;
+    };
+    // A script may stop a click, ask for more, and send it all by form.submit(). That is no change for the next click.
+    window.navigation?.addEventListener?.("navigate", ({ formData }) => {
+      if (formData?.get(field.name) === field.value) {
+        forgetChanges();
+      }
+    });
+
     const rememberKey = () => {
       const sent = { key: field.value, button: sentBy };
       const all = readSent();
@@ -110,13 +121,12 @@
       }
       isSent = true;
       sentBy = button;
-      unchanged = null;
-      isTouched = false;
+      forgetChanges();
       rememberKey();
     };
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
-    form.addEventListener("formdata", () => mayBeSending() && rememberKey()); // the only event of form.submit()
+    form.addEventListener("formdata", () => mayBeSending() && rememberKey()); // form.submit() raises no other
     // A page that stays puts a new key into the field after each success.
     new MutationObserver(rememberKey).observe(field, { attributeFilter: ["value"] });
   }
@@ -133,9 +143,15 @@
   // state, and others clear the storage.
   const nameEntry = () => `idempotencyKeys ${navigation.currentEntry.key}`;
 
+  // After history.replaceState(), Chromium forgets that a POST has fetched a page. Back would show an empty form.
+  const findEntry = () => window.navigation?.currentEntry;
+  const readState = () => (findEntry() ? findEntry().getState() : history.state);
+  const writeState = (state) =>
+    findEntry() ? navigation.updateCurrentEntry({ state }) : history.replaceState(state, "");
+
   function readSent() {
     try {
-      return history.state?.idempotencyKeys ?? JSON.parse(sessionStorage.getItem(nameEntry()));
+      return readState()?.idempotencyKeys ?? JSON.parse(sessionStorage.getItem(nameEntry()));
     } catch {
       return null; // The browser has no Navigation API, or forbids the storage.
     }
@@ -148,8 +164,9 @@
       // As above, or the storage is full. The state has to be enough then.
     }
     // A text or a list of the page has no room for them.
-    if ((history.state ?? {}).constructor === Object) {
-      history.replaceState({ ...history.state, idempotencyKeys: sent }, "");
+    const state = readState() ?? {};
+    if (state.constructor === Object) {
+      writeState({ ...state, idempotencyKeys: sent });
     }
   }
 
