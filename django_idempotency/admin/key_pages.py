@@ -10,6 +10,7 @@ from django.contrib import admin
 from django.contrib.admin.utils import unquote
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.html import format_html_join
+from django.utils.http import urlencode
 from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
 
@@ -56,6 +57,12 @@ class SingleKeyPages(DecisionPages):
             "references": find_references(key, self.admin_site, request),
             **self.offer_decisions(request, key),
         }
+
+    def get_preserved_filters(self, request: HttpRequest) -> str:
+        """Let "Close" lead to the list of the same database."""
+        if "db" not in request.GET:
+            return super().get_preserved_filters(request)
+        return urlencode({"_changelist_filters": urlencode({"db": database_of(request)})})
 
     def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> Any:
         """Leave out what the record does not have."""

@@ -87,6 +87,19 @@ def test_a_router_need_not_know_where_a_key_is(superuser, sqlite_file, settings)
     made.close()
 
 
+@pytest.mark.wide
+def test_the_page_of_a_key_does_not_lead_to_another_database(superuser, sqlite_file, settings):
+    """There, Django would say that the key does not exist."""
+    made = LaboratoryFile(sqlite_file)
+    settings.IDEMPOTENCY = all_shown("default", alias := made.session())
+    key = claim(using=alias)
+    page = superuser.get(f"{LIST}{key.pk}/change/", {"db": alias}).content.decode()
+    key.delete()
+    made.close()
+    assert f'href="{LIST}?db={alias}" class="closelink"' in page
+    assert "/history/" not in page
+
+
 class UsersAreWrittenTo:
     def __init__(self, alias):
         self.alias = alias
