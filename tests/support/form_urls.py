@@ -101,7 +101,8 @@ if (performance.getEntriesByType("navigation")[0].type === "back_forward") {
 <form method="post">{% idempotency_key %}<button name="coupon">Redeem</button></form>
 """,
     "many": '<form method="post">{% idempotency_key %}</form>' * 210,
-    "old_browser": "<script>window.navigation = undefined</script>",
+    "menu": '<script>const navigation = document.querySelector("nav")</script>',
+    "rendered": '<script type="module">document.forms[0].outerHTML = document.forms[0].outerHTML</script>',
     "submit": """
 <script>
 document.querySelector("button").addEventListener("click", (event) => {
@@ -149,6 +150,8 @@ def thank(request):
         Group.objects.create(name=f"{request.POST['name']} {uuid4()}")
         return HttpResponse("<!doctype html><title>Thank you</title>")
     page = PAGE + "".join(script for name, script in SCRIPTS.items() if name in request.GET)
+    if "old_browser" in request.GET:
+        page = page.replace("<script", "<script>window.navigation = undefined</script><script", 1)
     return TemplateResponse(request, engines["django"].from_string(page), {"form": NameForm()})
 
 

@@ -9,6 +9,9 @@
   const isFirstRun = !window[HAS_RUN];
   window[HAS_RUN] = true;
 
+  // Older browsers have none. A later script of the page may give this name to its menu.
+  const { navigation } = window;
+
   // A key outside a form belongs to a script, such as that of htmx.
   const findFields = () => [...document.querySelectorAll("form input[name=_idempotency_key]")];
 
@@ -96,7 +99,7 @@
       isTouched = false;
     };
     // A script may stop a click, ask for more, and send it all by form.submit(). That is no change for the next click.
-    window.navigation?.addEventListener?.("navigate", ({ formData }) => {
+    navigation?.addEventListener?.("navigate", ({ formData }) => {
       if (formData?.get(field.name) === field.value) {
         forgetChanges();
       }
@@ -144,10 +147,9 @@
   const nameEntry = () => `idempotencyKeys ${navigation.currentEntry.key}`;
 
   // After history.replaceState(), Chromium forgets that a POST has fetched a page. Back would show an empty form.
-  const findEntry = () => window.navigation?.currentEntry;
-  const readState = () => (findEntry() ? findEntry().getState() : history.state);
-  const writeState = (state) =>
-    findEntry() ? navigation.updateCurrentEntry({ state }) : history.replaceState(state, "");
+  const [readState, writeState] = navigation?.currentEntry
+    ? [() => navigation.currentEntry.getState(), (state) => navigation.updateCurrentEntry({ state })]
+    : [() => history.state, (state) => history.replaceState(state, "")];
 
   function readSent() {
     try {
@@ -226,6 +228,7 @@
     const keepKeysEarly = () => document.readyState === "loading" && keepKeys();
     addEventListener("submit", keepKeysEarly, { capture: true });
     document.addEventListener("readystatechange", keepKeys, { once: true });
+    addEventListener("DOMContentLoaded", keepKeys); // A deferred script may have rendered the form anew.
   } else {
     keepKeys();
   }
