@@ -60,8 +60,9 @@ class SingleKeyPages(DecisionPages):
 
     def get_preserved_filters(self, request: HttpRequest) -> str:
         """Let "Close" lead to the list of the same database."""
-        if "db" not in request.GET:
-            return super().get_preserved_filters(request)
+        filters = super().get_preserved_filters(request)
+        if filters or "db" not in request.GET:
+            return filters
         return urlencode({"_changelist_filters": urlencode({"db": database_of(request)})})
 
     def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> Any:

@@ -93,10 +93,14 @@ def test_the_page_of_a_key_does_not_lead_to_another_database(superuser, sqlite_f
     made = LaboratoryFile(sqlite_file)
     settings.IDEMPOTENCY = all_shown("default", alias := made.session())
     key = claim(using=alias)
-    page = superuser.get(f"{LIST}{key.pk}/change/", {"db": alias}).content.decode()
+    page, from_list = (
+        superuser.get(f"{LIST}{key.pk}/change/", {"db": alias, **query}).content.decode()
+        for query in ({}, {"_changelist_filters": "state=held"})
+    )
     key.delete()
     made.close()
     assert f'href="{LIST}?db={alias}" class="closelink"' in page
+    assert f'href="{LIST}?state=held" class="closelink"' in from_list
     assert "/history/" not in page
 
 
