@@ -113,8 +113,8 @@ def _is_copied(user: Any, users: Any) -> bool:
 
 
 def is_unreadable(error: DatabaseFailure) -> bool:
-    """Return `True` if the database does not answer, or the table is locked or missing, `False` otherwise."""
-    return is_out_of_reach(error) or is_missing(error) or sqlstate(error) == "55P03"
+    """Return `True` if the database does not answer, or a table is missing, locked or forbidden."""
+    return is_out_of_reach(error) or is_missing(error) or sqlstate(error) in ("55P03", "42501")
 
 
 def _is_in_schema_of_tenant() -> bool:
