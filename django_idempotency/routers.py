@@ -15,7 +15,8 @@ class KeyRouter:
     """Sends the queries of a protected view to the database that holds the key of its request.
 
     :param labels: apps and models that have a table on each of these databases, such as ``"shop"`` or
-        ``"shop.Order"``. Their proxies follow them. Other models, and code without a key, are left to the next router.
+        ``"shop.Order"``. Their subclasses follow them, also proxies. Other models, and code without a key, are left to
+        the next router.
     """
 
     def __init__(self, *labels: str) -> None:
@@ -31,11 +32,11 @@ class KeyRouter:
         found: set[type[Model]] = set()
         for label in self._labels:
             found |= {apps.get_model(label)} if "." in label else {*apps.get_app_config(label).get_models()}
-        # A proxy uses the table of its concrete model. That of a ManyToManyField belongs to the model with the field.
         everything: list[Any] = [each._meta for each in apps.get_models(include_auto_created=True)]  # noqa: SLF001
-        return frozenset(
-            found | {meta.model for meta in everything if found & {meta.concrete_model, meta.auto_created}}
-        )
+        # A proxy or a child writes to the table of its parent.
+        found |= {meta.model for meta in everything if found.intersection(meta.get_parent_list())}
+        # The table of a ManyToManyField belongs to the model with the field.
+        return frozenset(found | {meta.model for meta in everything if meta.auto_created in found})
 
     def db_for_write(self, model: type[Model], **hints: Any) -> str | None:
         from .claims.claim import find_current_claim

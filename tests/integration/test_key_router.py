@@ -7,9 +7,10 @@ from datetime import timedelta
 import pytest
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.contrib.auth.models import Group, User
-from django.db import connections, router, transaction
+from django.db import connections, models, router, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import RequestFactory
+from django.test.utils import isolate_apps
 from django.utils import timezone
 from rest_framework.authtoken.models import TokenProxy
 
@@ -101,6 +102,21 @@ def test_the_table_of_a_many_to_many_field_follows_its_model(eu):
 def test_a_proxy_follows_its_concrete_model(eu, settings):
     settings.DATABASE_ROUTERS = [KeyRouter("authtoken.Token")]
     assert post(lambda request: HttpResponse(router.db_for_write(TokenProxy)), eu).content.decode() == eu
+
+
+@pytest.mark.wide
+def test_a_child_follows_its_parent_with_its_own_many_to_many_fields(monkeypatch):
+    with isolate_apps("django.contrib.auth") as apps:
+
+        def declare(name, parent, **fields):
+            return type(name, (parent,), {"__module__": "django.contrib.auth.models", **fields})
+
+        payment, tag = declare("Payment", models.Model), declare("Tag", models.Model)
+        by_card = declare("CardPayment", payment, tags=models.ManyToManyField(tag))
+    with monkeypatch.context() as patched:
+        patched.setattr("django.apps.apps", apps)
+        routed = KeyRouter("auth.Payment").models
+    assert routed == {payment, by_card, by_card.tags.through}
 
 
 def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
