@@ -18,7 +18,7 @@ from django.utils.http import urlencode
 from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN
-from ..scopes import connections_of_tenants, have_tenants_schemas, written_to
+from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.errors import is_out_of_reach, sqlstate
 from ..storage.schema import is_missing
 
@@ -121,6 +121,9 @@ def _is_in_schema_of_tenant() -> bool:
     if not have_tenants_schemas():
         return False
     public = getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+    # Behind a pooler, and outside a transaction, the query may reach another session than the tenant's.
+    if set((schema_of_tenant() or "").split()) - {public}:
+        return True
     return any(_read_schema(each) != public for each in connections_of_tenants() if each.vendor == "postgresql")
 
 

@@ -122,7 +122,10 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
 
     def get_urls(self) -> list[Any]:
         guard = self.admin_site.admin_view
+        # No ATOMIC_REQUESTS: a sweep asks other systems, and the decision must commit before the page reports it.
         decide = guard(self.decide)
+        for alias in connections:
+            transaction.non_atomic_requests(using=alias)(decide)
         urls = [
             path("dashboard/", guard(self.dashboard), name=f"{URL_PREFIX}_dashboard"),
             path("store/", guard(self.store), name=f"{URL_PREFIX}_store"),
@@ -135,10 +138,6 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
         ]
         for url in urls:
             url.callback = self._explain_outage(url.callback)
-            # No ATOMIC_REQUESTS: a sweep asks other systems, and a decision must commit before the page reports it.
-            # The other pages only read, and could not explain a failed query in a broken transaction.
-            for alias in connections:
-                transaction.non_atomic_requests(using=alias)(url.callback)
         return urls
 
     def _explain_outage(self, view: Callable[..., HttpResponse]) -> Callable[..., HttpResponse]:

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 from django.contrib.auth.models import Permission, User
-from django.db import connection
+from django.db import connection, connections
 from django.test.utils import CaptureQueriesContext
 from django.urls import reverse
 from django.utils import timezone
@@ -230,6 +230,15 @@ class TestReadOnly:
         assert superuser.get(detail(key)).status_code == 403
         settings.TENANT_DB_ALIAS = "direct"  # The middleware of django-tenants ignores it.
         assert superuser.get(detail(key)).status_code == 403
+
+    @pytest.mark.full
+    def test_nor_if_a_pooler_gives_them_a_session_of_the_public_schema(self, superuser, settings, monkeypatch):
+        key = record()
+        assert superuser.get(detail(key)).status_code == 200
+        settings.TENANT_MODEL = "customers.Client"
+        for chosen, status in (("public", 200), ("acme", 403)):
+            monkeypatch.setattr(connections["default"], "schema_name", chosen, raising=False)  # as django-tenants does
+            assert superuser.get(detail(key)).status_code == status
 
 
 @pytest.mark.full
