@@ -182,10 +182,12 @@ def has_broken_off(request: HttpRequest) -> bool:
     return isinstance(stream, LimitedStream) and stream.closed and _is_short_so_far(request, stream)
 
 
-def refuse_partial_body(request: Any) -> None:
-    """:raises MalformedBody: Django has read the body or parsed its form, and has taken a part for the whole."""
+def refuse_partial_form(request: Any) -> None:
+    """:raises MalformedBody: Django has read a form, and has taken a part for the whole."""
     if getattr(request, "_body", None) is not None:
-        is_partial = _is_cut_off(request)
+        # An unpacked form can be shorter than Content-Length.
+        is_plain_form = request.content_type in (FORM, MULTIPART) and "HTTP_CONTENT_ENCODING" not in request.META
+        is_partial = is_plain_form and _is_cut_off(request)
     else:
         is_partial = _is_parsed(request) and _ends_early(request, getattr(request, "_stream", None))
     if is_partial:

@@ -50,7 +50,7 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class, is_out_of_reach
-from .bodies import broken_body_refused, keep_place, lend_body, refuse_partial_body, stop_keeping
+from .bodies import broken_body_refused, keep_place, lend_body, refuse_partial_form, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -226,7 +226,7 @@ class Exchange:
         with outage_reported(), broken_body_refused():
             if (key := source.read_key()) is None:
                 if source.policy.key is not None:
-                    refuse_partial_body(self._request)  # The key may be in the part that is missing.
+                    refuse_partial_form(self._request)  # The key may be in the part that is missing.
                 return None
             with lend_body(self._request, source.request):
                 principal = source.read_principal()

@@ -316,6 +316,21 @@ class TestBrokenOffInFrontOfAPlainView:
         key = {"Idempotency-Key": "k" * 32}
         assert self.send(site, policy, MULTIPART_CONTENT, ResetOnce, **key) == ("malformed-body", 0)
 
+    @pytest.mark.parametrize(
+        ("kind", "headers"),
+        [("application/x-www-form-urlencoded", {"Content-Encoding": "gzip"}), ("application/pgp-encrypted", {})],
+        ids=["unpacked", "decrypted"],
+    )
+    def test_a_body_that_a_middleware_has_made_shorter_has_not_broken_off(self, site, kind, headers):
+        view = function(Handling(answers()), {"key": from_form, "required": False})
+
+        def unpack(request):
+            request._stream = io.BytesIO(b"note=n")
+            return request.body and view(request)
+
+        site.add(unpack)
+        assert site.client("ann").generic("POST", "/things/", bytes(40), kind, headers=headers).status_code == 201
+
     @pytest.mark.parametrize(("size", "has_rest"), [(100_000, False), (2_000_000, True)], ids=["small", "large"])
     def test_an_upload_that_the_project_has_stopped_has_not_broken_off(self, site, size, has_rest):
         class Quota(FileUploadHandler):
