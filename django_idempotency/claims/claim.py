@@ -28,7 +28,7 @@ from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import is_cut_short, is_lost, keeps_session, sqlstate, transient_cause
+from ..storage.errors import find_first_failure, is_cut_short, is_lost, keeps_session, sqlstate, transient_cause
 from ..storage.leftovers import Leftovers
 from ..storage.resets import Resets
 from ..storage.transactions import within_test_case
@@ -215,11 +215,12 @@ class Claim:
 
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
-        if why := transient_cause(error):
+        first = find_first_failure(error)
+        if why := transient_cause(first):
             # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
             # which may run into its time limit in each retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
-            if not keeps_session(error):
+            if not keeps_session(first):
                 self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from django.db import InterfaceError, InternalError, OperationalError
+from django.db import Error as DatabaseFailure, InterfaceError, InternalError, OperationalError
 from django.db.transaction import TransactionManagementError
 
 
@@ -135,3 +135,12 @@ def is_cut_short(error: BaseException) -> bool:
 def is_in_broken_transaction(error: BaseException) -> bool:
     """Return ``True`` if an earlier statement broke the transaction, so that any other one would fail like this."""
     return isinstance(error, TransactionManagementError) or sqlstate(error) == "25P02"
+
+
+def find_first_failure(error: BaseException) -> BaseException:
+    """Return the error that broke the transaction if ``error`` only follows from it, as one in ``finally``."""
+    earlier = error.__context__ if is_in_broken_transaction(error) else None
+    # Not by __cause__: Django may put an older error there. The errors of the driver are between those of Django.
+    while earlier is not None and (is_in_broken_transaction(earlier) or not isinstance(earlier, DatabaseFailure)):
+        earlier = earlier.__context__
+    return error if earlier is None else earlier

@@ -844,6 +844,22 @@ class TestWhatDoesNotReturn:
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
+    @pytest.mark.wide
+    @pytest.mark.parametrize(("statement", "status"), [("SELECT pg_sleep(5)", 503), ("SELECT 1 / 0", 500)])
+    def test_a_query_in_finally_does_not_hide_whether_a_retry_can_succeed(self, site, mode, statement, status):
+        if connection.vendor != "postgresql":
+            pytest.skip("Only there, one failed statement breaks the transaction.")
+
+        def handle(call):
+            try:
+                with connection.cursor() as cursor:
+                    cursor.execute(f"SET LOCAL statement_timeout = '100ms'; {statement}")
+            finally:
+                effect()
+
+        site.add(viewset(Handling(handle), {"mode": mode}))
+        assert (site.send().status_code, rows(), records()) == (status, 0, 0)
+
 
 class HangsUp:
     leaves: type[BaseException] | None = None
