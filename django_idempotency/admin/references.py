@@ -120,6 +120,8 @@ def _open_row(
     if not site.is_registered(model):
         return None
     model_admin: Any = site.get_model_admin(model)
+    if not model_admin.has_view_permission(request):
+        return None  # Its get_queryset() may rely on what only those with the permission have, such as a branch.
     try:
         with transaction.atomic(router.db_for_read(model)):
             row = model_admin.get_object(request, pk)

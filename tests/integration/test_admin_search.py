@@ -8,6 +8,7 @@ from html import unescape
 from uuid import uuid4
 
 import pytest
+from django.contrib import admin
 from django.contrib.auth.models import Permission, User
 from django.db import connection
 from django.test import Client
@@ -292,6 +293,12 @@ class TestStory:
         assert "charge ch_1" in text(support.get(page_of(in_flight)))
         redirect = answered(alice, key="third", status=302, response_headers=by_location.response_headers)
         assert link not in support.get(page_of(redirect)).content.decode()
+
+    @pytest.mark.wide
+    def test_an_admin_that_is_closed_to_this_person_is_not_asked_for_rows(self, support, alice, monkeypatch):
+        monkeypatch.setattr(admin.site.get_model_admin(Account), "get_queryset", lambda request: request.user.branch)
+        key = answered(alice, response_body=b'{"id": "%s"}' % str(uuid4()).encode())
+        assert "Done once" in text(support.get(page_of(key)))
 
     def test_a_number_names_a_row_of_the_endpoint_only_if_that_has_created_it(self, support, alice):
         """An action "refund" may answer with the number of its order."""
