@@ -25,12 +25,13 @@
     const descriptions = fields.map(({ form }) => describeForm(form));
     const all = descriptions.flat();
     descriptions.forEach(([exact, ...rough], index) => {
+      if (original.has(fields[index])) {
+        return;
+      }
+      original.add(fields[index]);
       const position = descriptions.slice(0, index).filter(([other]) => other === exact).length;
       const unambiguous = rough.filter((each) => all.indexOf(each) === all.lastIndexOf(each));
-      if (!original.has(fields[index])) {
-        original.add(fields[index]);
-        keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
-      }
+      keepKey(fields[index], [`${exact} ${position}`, ...unambiguous]);
     });
   }
 
@@ -129,7 +130,8 @@
     };
     // Before the other listeners of the page, which may send the form by themselves.
     form.addEventListener("submit", updateKey, { capture: true });
-    form.addEventListener("formdata", () => mayBeSending() && rememberKey()); // form.submit() raises no other
+    // After form.submit(), the form gets only this event.
+    form.addEventListener("formdata", () => mayBeSending() && rememberKey());
     // A page that stays puts a new key into the field after each success.
     new MutationObserver(rememberKey).observe(field, { attributeFilter: ["value"] });
   }
