@@ -130,9 +130,9 @@ class TestWho:
         assert now(key) is not None
 
 
+@pytest.mark.wide
 @pytest.mark.django_db
 class TestWhatIsShown:
-    @pytest.mark.wide
     def test_a_decision_shows_only_the_beginning_of_a_caller_that_may_be_a_credential(self, person):
         key = idle(scope="session:a1b2c3d4e5f6a1b2c3d4e5f6 shop.views.pay:POST")
         page = person.get(page_of(key, "release")).content.decode()
@@ -320,6 +320,7 @@ def seen(key):
     return ClaimVersion(key.pk, key.owner_token, key.lease_expires_at)
 
 
+@pytest.mark.wide
 @pytest.mark.django_db
 class TestRefused:
     """Whatever is shown on an old page: nothing is done, and nothing is written into the history."""

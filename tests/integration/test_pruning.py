@@ -254,6 +254,7 @@ def test_a_partition_that_somebody_detached_is_theirs(lab):
     assert lab.ask(f"SELECT count(*) FROM {name}") == 1
 
 
+@pytest.mark.wide
 def test_a_partition_that_pruning_could_not_detach_is_kept_once_somebody_does(lab, impatient):
     """In order to archive it, for example."""
     first, second = make_past(lab, 5, 2)

@@ -130,6 +130,7 @@ class Flushed(StringIO):
         self.flushed = self.getvalue()
 
 
+@pytest.mark.wide
 @pytest.mark.django_db
 class TestHowMuch:
     def test_a_limit_takes_the_longest_lapsed(self, outside):
@@ -166,7 +167,6 @@ class TestHowMuch:
         settings.ROOT_URLCONF = "urls_with_operation"
         assert "tests.beside_a_view" in sweeping.load_operations.__wrapped__()
 
-    @pytest.mark.wide
     def test_modules_are_imported_in_the_order_of_a_server(self, settings, tmp_path, monkeypatch):
         """An app may have an older module named operations, in a cycle of imports."""
         (app := tmp_path / "older_app").mkdir()
@@ -248,6 +248,7 @@ class TestJson:
         assert summary == {"dry_run": True, "databases": [{"database": "default", "stale": 1, "error": None}]}
 
 
+@pytest.mark.wide
 class TestDatabases:
     @pytest.fixture
     def two(self, lab, settings):

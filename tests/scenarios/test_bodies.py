@@ -65,6 +65,7 @@ def upload_as_stranger(site):
     return site.client(None).generic("POST", "/things/", upload.getvalue(), **sent), upload
 
 
+@pytest.mark.wide
 class TestWhoReadsIt:
     def test_nobody_for_a_caller_who_is_not_let_in(self, site, in_atomic_requests):
         in_atomic_requests()
@@ -81,14 +82,12 @@ class TestWhoReadsIt:
         site.add(function(Handling(answers()), {}))
         assert problem(send_slowly_as_stranger(site)) == "anonymous-scope"
 
-    @pytest.mark.wide
     def test_a_middleware_only_as_far_as_it_wants_after_a_refusal(self, site):
         site.add(function(Handling(answers()), {}))
         response, upload = upload_as_stranger(site)
         assert problem(response) == "anonymous-scope"
         assert (response.wsgi_request.read(3), upload.tell()) == (b"xxx", 3)
 
-    @pytest.mark.wide
     def test_so_does_an_exception_handler(self, site):
         def handle_exception(self, error):
             return Response(self.request.read(3).decode(), status=401)
@@ -98,7 +97,6 @@ class TestWhoReadsIt:
         response, upload = upload_as_stranger(site)
         assert (response.json(), upload.tell()) == ("xxx", 3)
 
-    @pytest.mark.wide
     def test_and_code_that_words_a_refusal_of_the_key(self, site):
         def refuse(self, error):
             return Response(self.request.read(3).decode(), status=403)
@@ -210,7 +208,6 @@ class TestWhoReadsIt:
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
         assert (response.status_code, handler.entered) == (400, 0)
 
-    @pytest.mark.wide
     def test_nor_is_the_client_blamed_if_a_permission_reads_it_twice(self, site):
         def read_twice(view, request):
             assert request.read(1) + request.body
@@ -218,7 +215,6 @@ class TestWhoReadsIt:
         site.add(viewset(Handling(answers()), {"required": False}, check_permissions=read_twice))
         assert site.send(None).exc_info[0] is RawPostDataException
 
-    @pytest.mark.wide
     def test_nor_if_a_copy_of_a_request_without_a_key_has_read_all_of_it(self, site):
         def read_copy(view, request):
             request._request._stream = LimitedStream(request._request._stream, 10**6)  # a limit, and not the length

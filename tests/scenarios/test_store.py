@@ -319,6 +319,7 @@ def cut_off():
     end.close()
 
 
+@pytest.mark.wide
 @postgres_only
 class TestGoneMeanwhile:
     def test_the_session_ends_and_the_handler_fails_of_it(self, site, mode):
@@ -332,7 +333,6 @@ class TestGoneMeanwhile:
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 
-    @pytest.mark.wide
     def test_a_base_class_repeats_the_handler_when_the_database_is_back(self, site, mode):
         outage, is_due = ExitStack(), iter([True])
 

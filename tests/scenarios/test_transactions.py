@@ -338,6 +338,7 @@ class TestInFrontOfTheView:
         assert rows() == 1
 
 
+@pytest.mark.wide
 @postgres_only
 class TestSetLocal:
     def begin_again(self, request):
@@ -475,6 +476,7 @@ def test_an_error_of_the_project_during_a_leased_claim_is_no_outage(site, in_ato
     assert str(response.exc_info[1]) == "of the project"
 
 
+@pytest.mark.wide
 class TestSeveralDatabases:
     def both(self, status):
         def handle(call):
@@ -518,7 +520,6 @@ class TestSeveralDatabases:
         assert (first.status_code, rows()) == (402, 0)
         monkeypatch.undo()
 
-    @pytest.mark.wide
     @pytest.mark.parametrize("is_key_lost", [False, True])
     def test_nor_what_an_exception_handler_writes_then(
         self, site, in_atomic_requests, other, mode, is_key_lost, monkeypatch
@@ -966,6 +967,7 @@ def test_a_process_that_it_forks_may_connect(site):
     assert (site.send().json(), rows()) == ({"exit": 0}, 1)
 
 
+@pytest.mark.wide
 @postgres_only
 class TestLockedRow:
     """A view that finds a row locked, as by ``select_for_update(nowait=True)``, and asks the client to try again."""
@@ -1031,6 +1033,7 @@ class TestLockedRow:
         assert (rows(), records()) == (0, 0)
 
 
+@pytest.mark.wide
 class TestSessions:
     def test_what_a_view_writes_to_the_session_survives_a_release(self, site, settings):
         """Saved by the middleware, after the view's transaction has ended: outside the promise, and documented."""
@@ -1060,7 +1063,6 @@ class TestSessions:
         assert site.send().status_code == 201
         assert seen == ["empty"]
 
-    @pytest.mark.wide
     @pytest.mark.parametrize(("engine", "factory"), [("db", "rf"), ("cache", "async_rf")])
     def test_a_change_in_place_waits_for_no_middleware_if_each_request_saves(self, request, settings, engine, factory):
         settings.SESSION_ENGINE = f"django.contrib.sessions.backends.{engine}"
@@ -1080,7 +1082,6 @@ class TestSessions:
         assert order(sent).status_code == 201
         assert store(earlier.session_key)["cart"] == []
 
-    @pytest.mark.wide
     def test_one_that_was_only_read_is_left_to_the_middleware(self, site, settings):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         settings.SESSION_SAVE_EVERY_REQUEST = True
@@ -1162,7 +1163,6 @@ class TestSessions:
         assert problem(site.send()) == "lease-lost"
         assert "cart" not in site.client("ann").session
 
-    @pytest.mark.wide
     @pytest.mark.parametrize("refusal", [InProgress, Held])
     def test_nor_does_one_that_a_function_asks_to_come_again(self, site, settings, refusal):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
@@ -1219,7 +1219,6 @@ class TestSessions:
         assert site.send().status_code == status
         assert (rows(), records(), SessionStore().exists(stolen)) == (0, 0, False)
 
-    @pytest.mark.wide
     def test_one_in_a_cookie_keeps_its_content_after_a_release(self, site, settings):
         """Its key is its content, so to delete the old key would clear it."""
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.signed_cookies"

@@ -296,6 +296,7 @@ def assert_told_apart(site, make):
     assert problem(site.send(body=two, content_type=two_type)) == "key-reused"
 
 
+@pytest.mark.wide
 class TestReadBefore:
     @pytest.fixture(autouse=True)
     def in_front(self, settings, monkeypatch):
