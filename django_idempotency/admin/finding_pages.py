@@ -17,7 +17,6 @@ from django.utils.translation import gettext as _
 from ..checks.terms import protections_of, views_in_use
 from ..conf import current
 from ..core.errors import MalformedKey
-from ..core.keys import parse_key
 from ..core.scope import endpoint_name, escape_principal
 from ..models import OutcomeCount
 from ..recovery import finding
@@ -82,7 +81,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
     try:
-        key = parse_key(text)
+        key = finding.read_key(text)
     except MalformedKey:
         return _Result(_("This is neither a key nor a reference.") if text else "")
     # The text may be a principal itself, such as company:7.

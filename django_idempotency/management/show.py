@@ -18,7 +18,6 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from ..core.errors import MalformedKey
-from ..core.keys import parse_key
 from ..core.states import State
 from ..core.wording import visible
 from ..models import IdempotencyKey
@@ -58,7 +57,7 @@ def add_key_arguments(parser: ArgumentParser) -> None:
 def read_key(options: Options) -> str:
     """:raises CommandError: the argument is neither a key nor an id."""
     try:
-        return parse_key(options["key"])
+        return finding.read_key(options["key"])
     except MalformedKey as error:
         raise CommandError(f"{options['key']!r} is neither a key nor an id: {error.detail}") from error
 
@@ -128,9 +127,9 @@ def _describe(report: ShowReport, record: Any) -> Iterator[str]:
         yield f"  {name:<13}{visible(str(value))}"
     if body := report.bodies.get(record.pk):
         _, text = _read_body(body)
-        yield ""
         # As bytes, because a text also ends its lines at characters that JSON does not escape, such as U+0085.
-        yield from (visible(line.decode()) for line in (text or "").encode().splitlines())
+        for line in (text or "").encode().splitlines():
+            yield f"  | {visible(line.decode())}"  # The bar keeps a client's text from passing as a line of a record.
 
 
 def _fields(record: Any) -> Iterator[tuple[str, object]]:

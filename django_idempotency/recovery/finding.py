@@ -14,11 +14,23 @@ from uuid import UUID
 from django.db.models import QuerySet
 from django.db.models.functions import Length
 
-from ..core.keys import record_id
+from ..core.errors import MalformedKey
+from ..core.keys import check_key, parse_key, record_id
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..storage.ages import with_ages
+
+
+def read_key(text: str) -> str:
+    """Return the key that a person has typed: as in the header, or as it is stored, with spaces and without quotes.
+
+    :raises MalformedKey: it is neither.
+    """
+    try:
+        return parse_key(text)
+    except MalformedKey:
+        return check_key(text)
 
 
 def as_id(key: str) -> UUID | None:
@@ -33,7 +45,7 @@ def find_at_once(alias: str, key: str, *, scope: str | None = None) -> list[Any]
     """Return the record with this id, or with this scope and key. Without either, return the claims in flight that have
     this key.
 
-    :param key: a key or an id, as ``core.keys.parse_key`` returns it.
+    :param key: a key or an id, as :func:`read_key` returns it.
     """
     keys = _with_details(IdempotencyKey.objects.using(alias))
     if scope is not None:

@@ -74,6 +74,10 @@ class TestSearch:
             for wanted in (KEY, f'"{KEY}"'):
                 assert find(support, wanted, customer)["Location"] == page_of(key), customer
 
+    def test_a_key_with_a_space_needs_no_quotes(self, support, alice):
+        key = answered(alice, key="order 7")
+        assert find(support, "order 7", "alice")["Location"] == page_of(key)
+
     def test_the_reference_in_a_refusal_is_enough(self, support, alice):
         key = answered(alice)
         for reference in (str(key.pk), key.pk.urn, key.pk.hex):

@@ -111,6 +111,12 @@ def test_the_key_may_be_written_as_in_the_header(keys):
 
 
 @pytest.mark.full
+def test_the_key_may_be_written_as_it_is_printed(keys):
+    claim = keys.own(new_claim(key=f"order 7, {uuid4()}"))
+    assert f"{claim.id} in flight" in command("show", claim.key)[0]
+
+
+@pytest.mark.full
 def test_what_is_no_key(keys):
     out, failure = command("show", "naïve")
     assert out == ""
@@ -186,7 +192,7 @@ def test_the_steps_are_told_and_their_results_are_not(held):
 def test_a_body_is_printed_on_request_only(keys):
     claim = keys.sealed(new_claim(), RecordedResponse(200, (("X-Secret", SECRET),), f'{{"card": "{SECRET}"}}'.encode()))
     assert SECRET not in "".join(command("show", claim.key)[0] + json.dumps(as_json("show", claim.key)[0]))
-    assert command("show", claim.key, "--body")[0].endswith(f'\n{{"card": "{SECRET}"}}\n')
+    assert command("show", claim.key, "--body")[0].endswith(f'\n  | {{"card": "{SECRET}"}}\n')
     assert as_json("show", claim.key, "--body")[0]["databases"][0]["records"][0]["body"] == f'{{"card": "{SECRET}"}}'
     claim = keys.sealed(new_claim(), RecordedResponse(200, (), b"\x00\xff"))
     (record,) = as_json("show", claim.key, "--body")[0]["databases"][0]["records"]
@@ -198,7 +204,7 @@ def test_control_characters_do_not_reach_the_terminal(keys):
     claim = keys.sealed(new_claim(key="order\x1b[2J\n7"), RecordedResponse(200, (), b"one\x1b[2J\ntwo\xc2\x85!"))
     out, _ = command("show", str(claim.id), "--body")
     assert "  key          order\\x1b[2J\\n7\n" in out
-    assert out.endswith("\none\\x1b[2J\ntwo\\x85!\n")
+    assert out.endswith("\n  | one\\x1b[2J\n  | two\\x85!\n")
 
 
 # --- release ---
