@@ -86,12 +86,16 @@ def transient_cause(error: BaseException) -> str | None:
 
 def may_pass(error: BaseException) -> bool:
     """Return ``True`` for a transient error, a read-only server and a busy SQLite, ``False`` otherwise."""
-    return transient_cause(error) is not None or sqlstate(error) == "25006" or f"{error}".endswith("is locked")
+    return transient_cause(error) is not None or sqlstate(error) == "25006" or _is_busy(error)
+
+
+def _is_busy(error: BaseException) -> bool:
+    return f"{error}".endswith("is locked")  # The errors of SQLite have no SQLSTATE.
 
 
 def keeps_session(error: BaseException) -> bool:
     """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
-    return sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
+    return _is_busy(error) or sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
 
 
 def is_out_of_reach(error: BaseException) -> bool:

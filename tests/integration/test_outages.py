@@ -96,6 +96,17 @@ def test_the_log_says_that_sqlite_is_locked(keys, rival, begin, caplog):
     assert "OperationalError: database is locked" in caplog.text
 
 
+@pytest.mark.wide
+@on_sqlite
+def test_a_caller_keeps_its_cursor_although_sqlite_is_locked(keys, rival, begin):
+    """Such as a command that calls a function for each row of an iterator."""
+    with connections[keys.alias].cursor() as cursor:
+        cursor.execute("SELECT 1 UNION SELECT 2")
+        with rival.atomic(), pytest.raises(StoreUnavailable):
+            begin(keys.alias)
+        assert cursor.fetchall() == [(1,), (2,)]
+
+
 def test_while_a_claim_waits_no_other_database_is_held_up(lab, begin, monkeypatch):
     """One of ATOMIC_REQUESTS may be a file that has one writer at a time."""
     alias, other = lab.session(), lab.session()
