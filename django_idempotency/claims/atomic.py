@@ -10,7 +10,7 @@ import logging
 import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -27,7 +27,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..storage import store_for
-from ..storage.errors import error_class, is_in_broken_transaction, may_hide_outage, transient_cause
+from ..storage.errors import error_class, transient_cause
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit, restore
 from .claim import Claim, HandlerResult, is_rolled_back
@@ -145,31 +145,22 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
         """
         hit_failpoint("before_release")
-        connection: Any = connections[self.store.alias]
-        is_of_driver = isinstance(error, connection.Database.Error)
-        if is_of_driver:  # Django neither wraps nor notes the errors of psycopg's copy().
-            connection.errors_occurred = True
+        if self.is_of_driver(error):
+            connections[self.store.alias].errors_occurred = True
         if error is not None:
             self._notice_trouble()
         if self.release():
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         hit_failpoint("after_release")
-        if may_hide_outage(error):
-            self.require_session()
-        if error is None or not (is_of_driver or isinstance(error, DatabaseFailure)):
-            return
-        if self._trouble.closed_connection:
+        if self._trouble.closed_connection and (self.is_of_driver(error) or isinstance(error, DatabaseFailure)):
             logger.error(
                 "%s: the connection was closed inside its transaction. Call connection.close() and "
                 "close_old_connections() before the protected code, and not in it.",
                 self.row.id,
             )
-        else:
+        elif error is not None:
             self.refuse_if_transient(error)
-            # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
-            if is_of_driver or is_in_broken_transaction(error):
-                self.require_session()
 
     def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:
         """Release the key after an error that a stream or a codec of the project may have raised."""

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
+from typing import Any
 from uuid import UUID
 
 from asgiref.sync import SyncToAsync
@@ -28,7 +29,16 @@ from ..retention import coverage
 from ..signals import report
 from ..storage import Store
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import find_first_failure, is_cut_short, is_lost, keeps_session, sqlstate, transient_cause
+from ..storage.errors import (
+    find_first_failure,
+    is_cut_short,
+    is_in_broken_transaction,
+    is_lost,
+    keeps_session,
+    may_hide_outage,
+    sqlstate,
+    transient_cause,
+)
 from ..storage.leftovers import Leftovers
 from ..storage.resets import Resets
 from ..storage.transactions import within_test_case
@@ -213,16 +223,24 @@ class Claim:
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict
 
+    def is_of_driver(self, error: BaseException | None) -> bool:
+        """Return ``True`` for an error that Django has neither wrapped nor noted, such as one of psycopg's copy()."""
+        connection: Any = connections[self.store.alias]
+        return isinstance(error, connection.Database.Error)
+
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
-        first = find_first_failure(error)
-        if why := transient_cause(first):
+        first, is_of_driver = find_first_failure(error), self.is_of_driver(error)
+        if (is_of_driver or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
             # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
             # which may run into its time limit in each retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
             if not keeps_session(first):
                 self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
+        # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
+        if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):
+            self.require_session()
 
     @contextmanager
     def _ending(self) -> Iterator[None]:

@@ -18,7 +18,7 @@ from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
 from ..failpoints import hit_failpoint
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import error_class, may_hide_outage
+from ..storage.errors import error_class
 from ..storage.transactions import has_lost_session
 from .claim import HandlerResult
 from .leased import CommittedClaim
@@ -149,10 +149,8 @@ class PhasedClaim(CommittedClaim):
         if record is None:
             logger.info("%s is released.", self.row.id)
             self.ended = RequestOutcome.RELEASED
-            if isinstance(error, DatabaseFailure):
+            if error is not None:
                 self.refuse_if_transient(error)
-            if may_hide_outage(error):
-                self.require_session()
         elif record.state is State.SEALED and record.response is not None:
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)

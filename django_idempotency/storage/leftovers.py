@@ -98,7 +98,12 @@ class Leftovers:
             )
             # The event loop closes an unfinished aiterator(). Its statement would come between those of the claim.
             may_send = is_in_block and not self.is_ending and threading.get_ident() == thread
-            (close if may_send else close_silently)()
+            try:
+                if may_send:
+                    with connection.wrap_database_errors:  # It notes an error, which Python may ignore in a generator.
+                        close()
+            finally:
+                close_silently()
 
         cursor.close = close_if_it_exists
         return cursor

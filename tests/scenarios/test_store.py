@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import select
 import socket
+import sys
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from operator import attrgetter
@@ -21,12 +22,14 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.core.errors import StoreUnavailable
+from django_idempotency.core.errors import StoreUnavailable, TransactionConflict
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
+from django_idempotency.operations import operation
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.postgres import PostgresStore
+from example_project.payments.models import Transfer
 from tests.support.listening import heard
 from tests.support.modes import LEASED
 from tests.support.waiting import eventually
@@ -574,3 +577,60 @@ def test_the_session_ends_in_a_block_whose_error_the_handler_catches_and_it_goes
     site.add(viewset(Handling(handle, answers()), {"mode": mode}))
     assert problem(site.send()) == "transaction-conflict"
     assert site.send().status_code == 201
+
+
+def as_first_phase(work):
+    """Return a protected function whose operation begins with ``work``."""
+
+    @once(key="{order}")
+    @operation("tests.first")
+    def pay(op, order):
+        op.phase("first", work)
+        return op.finish(lambda: "paid")
+
+    return pay
+
+
+@pytest.mark.mariadb
+@pytest.mark.usefixtures("no_operations")
+def test_the_session_ends_in_such_a_block_of_a_first_phase():
+    def reserve():
+        with pytest.raises(OperationalError), transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("KILL CONNECTION_ID()")
+        effect()
+
+    with pytest.raises(TransactionConflict):
+        as_first_phase(reserve)(order=7)
+    assert (rows(), records()) == (0, 0)
+
+
+@pytest.mark.wide
+@postgres_only
+@pytest.mark.usefixtures("no_operations")
+def test_the_session_ends_before_a_copy_of_a_first_phase():
+    def reserve():
+        hang_up()
+        with connection.cursor() as cursor, cursor.copy("COPY (SELECT 1) TO STDOUT") as copy:
+            copy.read()
+
+    with pytest.raises(TransactionConflict):
+        as_first_phase(reserve)(order=7)
+
+
+@pytest.mark.wide
+@postgres_only
+def test_the_session_ends_in_a_loop_over_an_iterator_that_is_left_early(monkeypatch):
+    ignored = []
+    monkeypatch.setattr(sys, "unraisablehook", lambda report: ignored.append(report.exc_type))
+
+    @once(key="{order}", name="tests.left_early")
+    def pay(order):
+        effect()
+        for _ in Transfer.objects.iterator():
+            hang_up()
+            break
+
+    with pytest.raises(TransactionConflict):
+        pay(order=7)
+    assert len(ignored) == 1, "only the closing of the cursor has met the outage"
+    assert (rows(), records()) == (0, 0)
