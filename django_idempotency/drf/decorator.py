@@ -87,7 +87,8 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
     if _find_code(view) != _find_code(plain):
         # The new view would silently lose decorators such as login_required.
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
-    names = {"__module__": cls.__module__, "__qualname__": cls.__name__, "__doc__": cls.__doc__}
+    # The middleware of django-keycloak-auth knows a function by its qualified name, and lets everybody in otherwise.
+    names = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, "__doc__": cls.__doc__}
     policy = mark.override(getattr(cls, "idempotency_policy", None))
     protected_class: Any = type(cls.__name__, (IdempotencyMixin, cls), {**names, "idempotency_policy": policy})
     protected = protected_class.as_view(**view.view_initkwargs)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial, wraps
+from operator import attrgetter
 from typing import AnyStr, Generic
 
 import pytest
@@ -193,6 +194,13 @@ def test_a_mark_above_api_view_stays():
     view = api_view(["POST"])(lambda request: Response())
     vars(view).update(login_required=True, csrf_exempt=False)
     assert {"login_required": True, "csrf_exempt": False}.items() <= vars(idempotent(view)).items()
+
+
+def test_the_names_of_its_class_stay():
+    """The middleware of django-keycloak-auth would let strangers in."""
+    view = api_view(["POST"])(lambda request: Response())
+    names = attrgetter("cls.__module__", "cls.__name__", "cls.__qualname__")
+    assert names(idempotent(view)) == names(view)
 
 
 def test_what_a_decorator_has_changed_in_place_stays():
