@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from functools import singledispatch
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
 from django.db.models import Model, QuerySet
@@ -36,7 +36,7 @@ def as_text(value: Any) -> str:
 
     :raises ImproperlyConfigured: it has no such text, so a retry to another worker would look like another request.
     """
-    text, cls = str(value), cast("Any", type(value))
+    text, cls = str(value), value.__class__  # Not type(), which shows the proxy of a lazy object.
     if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
         return text
     if is_dataclass(value):  # What looks like an address may be a text of the client.

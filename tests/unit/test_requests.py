@@ -15,6 +15,7 @@ from django import forms
 from django.contrib.auth.models import User
 from django.core.exceptions import ImproperlyConfigured
 from django.test import AsyncRequestFactory, RequestFactory
+from django.utils.functional import SimpleLazyObject
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.conf import current
@@ -134,7 +135,7 @@ def test_options_of_a_route_are_text_that_is_the_same_in_every_process(value, te
 
 @each(
     "value",
-    [lambda: None, object(), partial(post), Shop().sell, [object()], {"at": object()}],
+    [lambda: None, object(), partial(post), Shop().sell, [object()], {"at": object()}, SimpleLazyObject(object)],
 )
 def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(value):
     with pytest.raises(ImproperlyConfigured, match="another one in each process"):
