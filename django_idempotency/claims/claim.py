@@ -216,10 +216,12 @@ class Claim:
         """Whether the session of the database has ended while the view ran."""
         raise NotImplementedError
 
-    def require_session(self) -> None:
-        """:raises TransactionConflict: the session of the database has ended."""
+    def require_session(self, error: BaseException | None = None) -> None:
+        """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
         if self.has_lost_session:
-            logger.warning("%s: the session of the database has ended, and the view went on.", self.row.id)
+            logger.warning(
+                "%s: the session of the database has ended, and the view went on.", self.row.id, exc_info=error
+            )
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict
 
@@ -240,7 +242,7 @@ class Claim:
             raise TransactionConflict from error
         # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
         if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):
-            self.require_session()
+            self.require_session(error)
 
     @contextmanager
     def _ending(self) -> Iterator[None]:

@@ -302,7 +302,7 @@ class Op:
                 "answer would be lost. Leave it on in an operation."
             )
         hooks: list[Any] = []
-        driver = connection.connection
+        driver, has_closed_it = connection.connection, False
         try:
             with not_left_open(connection), transaction.atomic(using=self._claim.store.alias, durable=True):
                 mark_beginning(connection)
@@ -315,6 +315,7 @@ class Op:
                     _refuse_inner_blocks(what, connection.atomic_blocks[depth:])
                 except BaseException as error:
                     self._claim.leftovers.close_generators(error, own_blocks=1)
+                    has_closed_it = connection.closed_in_transaction  # The step would do so in each retry.
                     raise
                 if self._durable:
                     isolate_hooks(connection)
@@ -323,7 +324,7 @@ class Op:
                 require_commit(connection)
         except Exception as error:
             if not self._is_committed(error, is_recorded):
-                self._claim.has_lost_session |= driver not in (None, connection.connection)
+                self._claim.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self._claim.row.id)
             run_dropped_hooks(hooks)

@@ -16,6 +16,7 @@ from django.contrib.auth import SESSION_KEY
 from django.db import DataError, OperationalError, close_old_connections, connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.db.transaction import TransactionManagementError
 from django.http import HttpResponse
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.response import Response
@@ -593,7 +594,7 @@ def as_first_phase(work):
 
 @pytest.mark.mariadb
 @pytest.mark.usefixtures("no_operations")
-def test_the_session_ends_in_such_a_block_of_a_first_phase():
+def test_the_session_ends_in_such_a_block_of_a_first_phase(caplog):
     def reserve():
         with pytest.raises(OperationalError), transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("KILL CONNECTION_ID()")
@@ -602,6 +603,18 @@ def test_the_session_ends_in_such_a_block_of_a_first_phase():
     with pytest.raises(TransactionConflict):
         as_first_phase(reserve)(order=7)
     assert (rows(), records()) == (0, 0)
+    assert "in reserve" in caplog.text, "a phase may end its session in each retry, so the log shows where"
+
+
+@pytest.mark.mariadb
+@pytest.mark.usefixtures("no_operations")
+def test_a_first_phase_that_closes_its_connection_keeps_its_error():
+    def reserve():
+        connection.close()
+        effect()
+
+    with pytest.raises(TransactionManagementError):
+        as_first_phase(reserve)(order=7)
 
 
 @pytest.mark.wide
