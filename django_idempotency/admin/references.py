@@ -116,7 +116,7 @@ def _find_row(key: Any, site: AdminSite, request: HttpRequest, name: str, value:
 def _open_row(
     site: AdminSite, request: HttpRequest, model: Any, pk: str, is_meant: Callable[[Any], bool] = lambda _row: True
 ) -> Reference | None:
-    """Return the page of a row. None if there is none that this person may see."""
+    """Return the page of a row. None unless this person may see both the model and the row."""
     if not site.is_registered(model):
         return None
     model_admin: Any = site.get_model_admin(model)

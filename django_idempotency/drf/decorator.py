@@ -77,12 +77,12 @@ def _mark(handler: Any, mark: Mark) -> Any:
 
 def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
     if issubclass(cls, IdempotencyMixin):
-        raise TypeError(f"{cls.__qualname__} has IdempotencyMixin: set its idempotency_policy instead.")
+        raise TypeError(f"{cls.__name__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
-        raise TypeError(f"{cls.__qualname__} is a viewset: inherit IdempotencyMixin instead.")
+        raise TypeError(f"{cls.__name__} is a viewset: inherit IdempotencyMixin instead.")
     if taker := _find_argument_taker(cls):
         # The new view would silently lose the arguments that it has kept, such as a required role.
-        raise TypeError(f"{cls.__qualname__} has {taker} of its own: inherit IdempotencyMixin instead.")
+        raise TypeError(f"{cls.__name__} has {taker} of its own: inherit IdempotencyMixin instead.")
     plain = cls.as_view(**view.view_initkwargs)
     if _find_code(view) != _find_code(plain):
         # The new view would silently lose decorators such as login_required.

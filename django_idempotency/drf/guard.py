@@ -237,7 +237,7 @@ class Guard:
             return fill_placeholder(response, self._replacement)
         if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
-                f"{type(self._view).__qualname__} answered without calling the handler of the HTTP method, so nothing "
+                f"{type(self._view).__name__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin."
             )
         if self._calls > 1 and self._exception is not None:
@@ -261,7 +261,7 @@ class Guard:
         # Only for the key in the header: items that have keys of their own may be duplicates indeed.
         if answer in answered and self._replacement is not None and _is_in_header(key, self._request):
             raise ImproperlyConfigured(
-                f"The dispatch() of {type(self._view).__qualname__} calls that of IdempotencyMixin several times with "
+                f"The dispatch() of {type(self._view).__name__} calls that of IdempotencyMixin several times with "
                 "one key, so only the first call would run. Move the loop to a base class after the mixin."
             )
         answered.add(answer)
@@ -308,7 +308,7 @@ def require_guard(view: IdempotencyMixin, request: Request) -> None:
         if is_guarded(view):
             return handler(*args, **kwargs)
         raise ImproperlyConfigured(
-            f"The dispatch() of {type(view).__qualname__} skips that of IdempotencyMixin, so nothing would protect the "
+            f"The dispatch() of {type(view).__name__} skips that of IdempotencyMixin, so nothing would protect the "
             "request from a retry. Call super().dispatch(), or move this dispatch() to a base class after the mixin."
         )
 

@@ -44,7 +44,7 @@ class IdempotencyMixin(_Base):
         _validate_order(cls)
         _validate_nothing_hidden(cls)
         if not isinstance(cls.idempotency_policy, IdempotencyPolicy | None):
-            raise TypeError(f"{cls.__qualname__}.idempotency_policy must be an IdempotencyPolicy or None.")
+            raise TypeError(f"{cls.__name__}.idempotency_policy must be an IdempotencyPolicy or None.")
         _validate_marks(cls)
 
     @classmethod
@@ -171,12 +171,12 @@ def _validate_order(cls: type) -> None:
     for base in cls.__mro__[: cls.__mro__.index(IdempotencyMixin)]:
         if not issubclass(base, IdempotencyMixin) and (issubclass(base, View) or "as_view" in vars(base)):
             raise TypeError(
-                f"{cls.__qualname__}: IdempotencyMixin must come before {base.__qualname__} among the base classes, "
+                f"{cls.__name__}: IdempotencyMixin must come before {base.__name__} among the base classes, "
                 "or requests could run unprotected."
             )
     if issubclass(cls, View) and not issubclass(cls, APIView):
         raise TypeError(
-            f"{cls.__qualname__} is not a REST framework view: use idempotent_view from django_idempotency.http."
+            f"{cls.__name__} is not a REST framework view: use idempotent_view from django_idempotency.http."
         )
 
 
@@ -188,8 +188,8 @@ def _validate_nothing_hidden(cls: type) -> None:
     for base in cls.__mro__[cls.__mro__.index(IdempotencyMixin) + 1 :]:
         if hidden := [name for name in hooks if name in vars(base)]:
             raise TypeError(
-                f"{cls.__qualname__}: IdempotencyMixin comes before {base.__qualname__}, and hides its {hidden[0]}. "
-                f"Let {base.__qualname__} inherit from the mixin instead."
+                f"{cls.__name__}: IdempotencyMixin comes before {base.__name__}, and hides its {hidden[0]}. "
+                f"Let {base.__name__} inherit from the mixin instead."
             )
 
 
@@ -202,7 +202,7 @@ def _validate_marks(cls: type) -> None:
         methods = {method.upper() for method in mapping} if mapping else {name.upper()}
         if methods <= SAFE_METHODS or name in ("dispatch", "initial", "as_view"):
             raise TypeError(
-                f"@idempotent on {cls.__qualname__}.{name}: a key has no effect there. "
+                f"@idempotent on {cls.__name__}.{name}: a key has no effect there. "
                 "Put it on a handler of an unsafe method (post, put, patch, delete, create, or an @action)."
             )
 
@@ -215,10 +215,10 @@ def _validate_handlers(cls: type, actions: Mapping[str, str] | None) -> None:
     for method, name in handlers.items():
         handler = getattr(cls, name, None)
         if is_async or iscoroutinefunction(handler):
-            raise TypeError(f"{cls.__qualname__}: {ASYNC_REST}")
+            raise TypeError(f"{cls.__name__}: {ASYNC_REST}")
         called = find_called(cls, name) if method.upper() in UNSAFE_METHODS else ()
         if found := find_access_decorator(*called):
             raise TypeError(
-                f"{found} checks access inside {cls.__qualname__}.{name}, so a replay would skip it. Use "
+                f"{found} checks access inside {cls.__name__}.{name}, so a replay would skip it. Use "
                 "permission_classes instead."
             )

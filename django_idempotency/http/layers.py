@@ -70,8 +70,9 @@ def _attributes(layer: Any) -> Mapping[str, Any]:
 def dotted_path(view: Any) -> str:
     """Return a name such as ``shop.views.pay`` for a function, a class or another object."""
     module, name = getattr(view, "__module__", ""), getattr(view, "__qualname__", type(view).__qualname__)
-    # @api_view gives all its classes this one qualified name, and each the name of its function.
-    return f"{module}.{view.__name__ if name == 'WrappedAPIView' else name}"
+    if isinstance(view, type) and name.rpartition(".")[2] != view.__name__:
+        name = view.__name__  # A factory such as @api_view has renamed it. All its classes have one qualified name.
+    return f"{module}.{name}"
 
 
 def _references_of(layer: Any) -> list[Any]:

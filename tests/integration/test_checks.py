@@ -1286,6 +1286,18 @@ class TestProjects:
         views = [idempotent(api_view(["POST"])(bare(each))) for each in (first, second)]
         assert ids(of_views(*views)) == {"E025"}
 
+    def test_classes_that_a_factory_has_named_are_two_endpoints(self, of_views):
+        def make(name):
+            class Made(APIView):
+                def post(self, request):
+                    return Response()
+
+            Made.__name__ = name
+            return idempotent(Made.as_view())
+
+        assert ids(of_views(make("Pay"), make("Pay"))) == {"E025"}
+        assert of_views(make("Pay"), make("Refund")) == []
+
     @pytest.mark.wide
     def test_methods_of_a_model_admin_are_judged_like_functions(self, of_views):
         protect = idempotent_view(scope=by_header)
