@@ -74,7 +74,7 @@ def name_user(user: Any) -> str | None:
     pk = _read_id(user, "pk")
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
-    if str(pk).strip() in _NOBODY or (isinstance(pk, tuple) and None in pk):
+    if _is_nobody(pk):
         return None
     if ismethod(pk) or " at 0x" in str(pk):  # Its text has an address in memory, which the next user may get.
         return None
@@ -82,6 +82,12 @@ def name_user(user: Any) -> str | None:
         cls = user.__class__  # not type(): request.user is a lazy object
         return f"{cls.__module__}.{cls.__qualname__}:{pk}"
     return None if _is_new_each_time(user) else ":".join(_identify(user))
+
+
+def _is_nobody(pk: Any) -> bool:
+    if isinstance(pk, tuple):  # One part may be 0, such as the number of the first tenant.
+        return any(str(part).strip() in _NOBODY - {"0"} for part in pk)
+    return str(pk).strip() in _NOBODY
 
 
 def _read_id(user: Any, name: str) -> Any:
@@ -134,12 +140,12 @@ def has_doubtful_user(request: Any) -> bool:
 def _digest_credential(credential: Any) -> str | None:
     """Return the kind and the hash of an API key, an empty text for what counts for its user, or None for the rest."""
     if isinstance(credential, Model):
-        if str(credential.pk).strip() in _NOBODY or _is_new_each_time(credential) or _is_access_token(credential):
+        if _is_nobody(credential.pk) or _is_new_each_time(credential) or _is_access_token(credential):
             return None
         kind, secret = _identify(credential)
     elif _is_renewed(credential):
         return ""
-    elif isinstance(credential, str | bytes | int | UUID) and str(credential).strip() not in _NOBODY:
+    elif isinstance(credential, str | bytes | int | UUID) and not _is_nobody(credential):
         kind, secret = "key", force_str(credential, "latin-1")
     else:
         return None
@@ -215,11 +221,14 @@ def _is_new_each_time(row: Any) -> bool:
 
 def _identify(row: Model) -> tuple[str, str]:
     """Return the model and the primary key of a row, as a retry will read them from the database."""
-    meta, pk = _find_root(row._meta), row.pk  # noqa: SLF001 - documented
+    meta = _find_root(row._meta)  # noqa: SLF001 - documented
+    parts = row.pk if len(meta.pk_fields) > 1 else [row.pk]
     if not row._state.adding:  # noqa: SLF001 - Of a token, "007" and "7" can be two people.
         with suppress(ValidationError, TypeError, ValueError):
-            pk = meta.pk.to_python(pk)  # A row that was just created has its UUID as it was given, such as in capitals.
-    return meta.label_lower, str(pk)
+            # A row that was just created has its UUID as it was given, such as in capitals.
+            parts = [field.to_python(part) for field, part in zip(meta.pk_fields, parts, strict=True)]
+    texts = tuple(map(str, parts))
+    return meta.label_lower, str(texts) if len(texts) > 1 else texts[0]
 
 
 def _find_root(meta: Any) -> Any:

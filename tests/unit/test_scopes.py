@@ -54,6 +54,17 @@ with isolate_apps("tests"):
         def __str__(self):
             return "a seat"
 
+    class Subject(models.Model):
+        pk = models.CompositePrimaryKey("tenant", "name")
+        tenant = models.IntegerField()
+        name = models.CharField(max_length=40)
+
+        class Meta:
+            app_label = "tests"
+
+        def __str__(self):
+            return "a subject"
+
     class ApiKey(models.Model):
         id = models.CharField(max_length=40, primary_key=True)
         user = models.ForeignKey(User, models.CASCADE, related_name="+")
@@ -246,3 +257,19 @@ def test_an_api_key_with_a_method_get_is_no_session():
 def test_a_user_whose_id_is_partly_made_for_the_request_has_no_name():
     assert scopes.name_user(Seat(tenant=1)) is None
     assert scopes.name_user(Seat.from_db("default", ["tenant", "id"], [1, uuid4()])) is not None
+
+
+def test_a_user_with_a_composite_key_who_was_just_created_is_the_one_that_a_retry_reads():
+    pk = uuid4()
+    created, read = (Seat.from_db("default", ["tenant", "id"], each) for each in (["01", pk.hex.upper()], [1, pk]))
+    assert scopes.name_user(created) == scopes.name_user(read) == f"tests.seat:('1', '{pk}')"
+
+
+@each("nobody", [Subject(tenant=1), Subject(name="ann")])
+def test_a_composite_key_with_an_empty_part_is_neither_a_user_nor_a_credential(nobody):
+    assert scopes.name_user(nobody) is None
+    assert by_credential(request(None, nobody)) is None
+
+
+def test_a_part_of_a_composite_key_may_be_zero():
+    assert scopes.name_user(Subject(tenant=0, name="ann")) == "tests.subject:('0', 'ann')"
