@@ -23,6 +23,7 @@ ACCESS_CONTROL = frozenset(
         "ariadne_django.views.base",
         "ariadne_django.views.graphql",
         "basicauth.decorators",
+        "basicauth.middleware",
         "braces.views._access",
         "django.contrib.admin.sites",
         "django.contrib.auth.decorators",
