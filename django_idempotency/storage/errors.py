@@ -81,21 +81,23 @@ def transient_cause(error: BaseException) -> str | None:
     """Return why a request failed that can succeed if it is repeated as a whole, or ``None`` for other errors."""
     if is_out_of_reach(error):
         return "a connection was lost or refused, as after a restart, a failover or a fault of the network"
-    return _TRANSIENT.get(sqlstate(error) or "")
+    return _TRANSIENT.get(_state_or_busy(error))
 
 
 def may_pass(error: BaseException) -> bool:
-    """Return ``True`` for a transient error, a read-only server and a busy SQLite, ``False`` otherwise."""
-    return transient_cause(error) is not None or sqlstate(error) == "25006" or _is_busy(error)
+    """Return ``True`` for a transient error and a read-only server, ``False`` otherwise."""
+    return transient_cause(error) is not None or sqlstate(error) == "25006"
 
 
-def _is_busy(error: BaseException) -> bool:
-    return f"{error}".endswith("is locked")  # The errors of SQLite have no SQLSTATE.
+def _state_or_busy(error: BaseException) -> str:
+    """Return the SQLSTATE of an error. SQLite has none, and gets that of a lock time-out if it is busy."""
+    is_busy = isinstance(error, OperationalError) and f"{error}" == "database is locked"
+    return "55P03" if is_busy else sqlstate(error) or ""
 
 
 def keeps_session(error: BaseException) -> bool:
     """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
-    return _is_busy(error) or sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
+    return _state_or_busy(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
 
 
 def is_out_of_reach(error: BaseException) -> bool:

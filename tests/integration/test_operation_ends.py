@@ -20,7 +20,7 @@ from django_idempotency.core.errors import (
 )
 from django_idempotency.core.states import Sealing, State
 from django_idempotency.operations import DidNotHappen, MisusedOperation, steps
-from tests.support.backends import on_mariadb, on_postgres
+from tests.support.backends import on_mariadb, on_postgres, on_sqlite
 from tests.support.keys import CREATED
 from tests.support.workshops import break_connection, commits, taken_over
 
@@ -427,6 +427,18 @@ def test_a_rival_in_the_first_phase_is_worth_a_repetition(workshop):
         workshop._ask("SELECT pg_sleep(9)")
 
     called = workshop.declare(lambda op: op.phase("first", wait), name="tests.slow")
+    with pytest.raises(TransactionConflict):
+        workshop.run(called)
+    assert workshop.record(called) is None
+
+
+@on_sqlite
+def test_so_is_another_writer_of_sqlite(workshop, rival):
+    def pay(op):
+        with rival.atomic():
+            op.phase("first", partial(workshop.effect, "first"))
+
+    called = workshop.declare(pay)
     with pytest.raises(TransactionConflict):
         workshop.run(called)
     assert workshop.record(called) is None
