@@ -81,7 +81,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
     try:
-        key = finding.read_key(text)
+        key = finding.parse_typed_key(text)
     except MalformedKey:
         return _Result(_("This is neither a key nor a reference.") if text else "")
     # The text may be a principal itself, such as company:7.

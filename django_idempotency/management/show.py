@@ -57,7 +57,7 @@ def add_key_arguments(parser: ArgumentParser) -> None:
 def read_key(options: Options) -> str:
     """:raises CommandError: the argument is neither a key nor an id."""
     try:
-        return finding.read_key(options["key"])
+        return finding.parse_typed_key(options["key"])
     except MalformedKey as error:
         raise CommandError(f"{options['key']!r} is neither a key nor an id: {error.detail}") from error
 

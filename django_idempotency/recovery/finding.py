@@ -22,7 +22,7 @@ from ..models import IdempotencyKey
 from ..storage.ages import with_ages
 
 
-def read_key(text: str) -> str:
+def parse_typed_key(text: str) -> str:
     """Return the key that a person has typed: as in the header, or as it is stored, with spaces and without quotes.
 
     :raises MalformedKey: it is neither.
@@ -45,7 +45,7 @@ def find_at_once(alias: str, key: str, *, scope: str | None = None) -> list[Any]
     """Return the record with this id, or with this scope and key. Without either, return the claims in flight that have
     this key.
 
-    :param key: a key or an id, as :func:`read_key` returns it.
+    :param key: a key or an id, as :func:`parse_typed_key` returns it.
     """
     keys = _with_details(IdempotencyKey.objects.using(alias))
     if scope is not None:
