@@ -116,7 +116,7 @@ def test_customers_are_charged_twice_without_protection_and_never_with_it(start)
 def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
     process = start("--serve")
     page = read_until(process, "http://")[-1].split()[-1]
-    assert "Try to get charged twice" in httpx.get(page, trust_env=False).text
+    assert "Try to get charged twice" in httpx.get(page, trust_env=False, timeout=PATIENT).text
     admin = read_until(process, "/admin/")[-1]
     # What it says is all that another terminal has.
     told = dict(each.split("=", 1) for each in shlex.split(read_until(process, "export ")[-1])[1:])

@@ -88,6 +88,7 @@ def test_panels_do_not_overlap_and_their_variables_are_declared(dashboard: dict[
 
 
 @pytest.mark.thorough
+@pytest.mark.timeout(600)  # It plays several days, which takes half a minute on an idle core.
 def test_promtool_agrees_and_every_alert_fires(rules: list[dict[str, Any]]) -> None:
     """It plays each alert: it fires where it should, and not just before."""
     promtool = shutil.which("promtool")
