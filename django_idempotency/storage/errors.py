@@ -43,7 +43,9 @@ _NOT_SENT = ("number of parameters must be", "another command is already in prog
 
 
 def sqlstate(error: BaseException) -> str | None:
-    """Return the SQLSTATE of a database error, or ``None`` if it has none."""
+    """Return the SQLSTATE that PostgreSQL has for a database error, or ``None`` if none is known."""
+    if isinstance(error, OperationalError) and f"{error}" == "database is locked":  # SQLite
+        return "55P03"
     cause = error.__cause__
     number = cause.args[0] if cause is not None and cause.args else None
     if isinstance(number, int):
@@ -81,7 +83,7 @@ def transient_cause(error: BaseException) -> str | None:
     """Return why a request failed that can succeed if it is repeated as a whole, or ``None`` for other errors."""
     if is_out_of_reach(error):
         return "a connection was lost or refused, as after a restart, a failover or a fault of the network"
-    return _TRANSIENT.get(_state_or_busy(error))
+    return _TRANSIENT.get(sqlstate(error) or "")
 
 
 def may_pass(error: BaseException) -> bool:
@@ -89,15 +91,9 @@ def may_pass(error: BaseException) -> bool:
     return transient_cause(error) is not None or sqlstate(error) == "25006"
 
 
-def _state_or_busy(error: BaseException) -> str:
-    """Return the SQLSTATE of an error. SQLite has none, and gets that of a lock time-out if it is busy."""
-    is_busy = isinstance(error, OperationalError) and f"{error}" == "database is locked"
-    return "55P03" if is_busy else sqlstate(error) or ""
-
-
 def keeps_session(error: BaseException) -> bool:
     """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
-    return _state_or_busy(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
+    return sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
 
 
 def is_out_of_reach(error: BaseException) -> bool:
@@ -108,7 +104,7 @@ def is_out_of_reach(error: BaseException) -> bool:
     if not isinstance(error, OperationalError | InternalError):
         return False
     state = sqlstate(error)
-    # The errors of SQLite have none.
+    # Most errors of SQLite have none.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
     return is_lost(state) and has_state
 

@@ -89,6 +89,18 @@ def test_the_dashboard_does_not_wait_for_a_locked_table(superuser, lab, settings
     assert (response.status_code, response.context["error"]) == (503, "LockNotAvailable")
 
 
+def test_a_sqlite_that_is_locked_is_explained_too(superuser, sqlite_file, settings):
+    made = LaboratoryFile(sqlite_file)
+    alias, writer = made.session(), made.session()
+    settings.IDEMPOTENCY = all_shown("default", alias)
+    made.do("BEGIN EXCLUSIVE", alias=writer)
+    try:
+        response = superuser.get(LIST, {"db": alias})
+    finally:
+        made.close()
+    assert (response.status_code, response.context["error"]) == (503, "OperationalError")
+
+
 class EverythingOnDefault:
     def db_for_read(self, model, **hints):
         return "default"
