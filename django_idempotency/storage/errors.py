@@ -11,6 +11,11 @@ def error_class(error: BaseException) -> str:
     return type(error.__cause__ or error).__name__
 
 
+def _message(error: BaseException) -> str:
+    """Return the text that an error was raised with. ``str()`` of a project's error may query rows that are gone."""
+    return error.args[0] if error.args and isinstance(error.args[0], str) else ""
+
+
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections
@@ -44,7 +49,7 @@ _NOT_SENT = ("number of parameters must be", "another command is already in prog
 
 def sqlstate(error: BaseException) -> str | None:
     """Return the SQLSTATE that PostgreSQL has for a database error, or ``None`` if none is known."""
-    if isinstance(error, OperationalError) and f"{error}" == "database is locked":  # SQLite
+    if isinstance(error, OperationalError) and _message(error) == "database is locked":  # SQLite
         return "55P03"
     cause = error.__cause__
     number = cause.args[0] if cause is not None and cause.args else None
@@ -53,7 +58,7 @@ def sqlstate(error: BaseException) -> str | None:
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
     original = cause or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
-    if state is None and any(words in f"{original}" for words in _NOT_SENT):
+    if state is None and any(words in _message(original) for words in _NOT_SENT):
         return "55000"
     return "08006" if state in ("XX000", "57000") and _ends_session(original) else state
 
@@ -111,7 +116,7 @@ def is_out_of_reach(error: BaseException) -> bool:
 
 def has_no_room(error: BaseException) -> bool:
     """Return ``True`` if PostgreSQL has refused a connection because it has too many, ``False`` otherwise."""
-    return any(words in f"{error}" for words in ("too many", "connection slots"))  # Such errors have no SQLSTATE.
+    return any(words in _message(error) for words in ("too many", "connection slots"))  # Such errors have no SQLSTATE.
 
 
 def may_hide_outage(error: BaseException | None) -> bool:
@@ -129,7 +134,7 @@ def is_lost(state: str | None) -> bool:
 
 def is_cut_short(error: BaseException) -> bool:
     """Return ``True`` if a message with several statements may have ended after its COMMIT, ``False`` otherwise."""
-    if f"{error}" == "query_wait_timeout":  # PgBouncer had no free connection, so the server has seen nothing.
+    if _message(error) == "query_wait_timeout":  # PgBouncer had no free connection, so the server has seen nothing.
         return False
     return is_out_of_reach(error) or sqlstate(error) == "57014"
 

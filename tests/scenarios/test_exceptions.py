@@ -14,6 +14,7 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.admin.story import judge
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.ages import with_ages
 from example_project.payments.models import Transfer
@@ -65,6 +66,21 @@ def test_an_error_that_can_pass_leaves_the_key_free(site, error, rendered):
     assert site.send().status_code == rendered
     assert (rows(), records()) == (0, 0)
     assert site.send().json() == {"code": "paid"}
+
+
+@pytest.mark.wide
+def test_an_error_whose_text_needs_a_row_that_is_rolled_back_leaves_the_view(site):
+    class OutOfStock(Exception):
+        def __str__(self):
+            return f"{Transfer.objects.get()} is out of stock"
+
+    @idempotent_view(endpoint="order")
+    def order(request):
+        effect()
+        raise OutOfStock
+
+    site.add(order)
+    assert site.send().exc_info[0] is OutOfStock
 
 
 @pytest.mark.wide
