@@ -274,7 +274,9 @@ def test_somebody_goes_back_to_a_list_of_which_one_row_is_left(browser):
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 
-@pytest.mark.parametrize("script", ["own_state", "cleared", "old_browser", "submit", "coupon", "menu", "rendered"])
+@pytest.mark.parametrize(
+    "script", ["own_state", "cleared", "old_browser", "submit", "coupon", "menu", "rendered", "in_table"]
+)
 def test_a_page_that_is_fetched_anew_gets_its_key_back(browser, script):
     browser.open(f"/thank/?hurried&{script}")
     fill_in(browser)

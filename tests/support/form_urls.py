@@ -152,6 +152,8 @@ def thank(request):
     page = PAGE + "".join(script for name, script in SCRIPTS.items() if name in request.GET)
     if "old_browser" in request.GET:
         page = page.replace("<script", "<script>window.navigation = undefined</script><script", 1)
+    if "in_table" in request.GET:
+        page = page.replace("<form", "<table><tr><form", 1).replace('id="form">', 'id="form"><td>', 1)
     return TemplateResponse(request, engines["django"].from_string(page), {"form": NameForm()})
 
 

@@ -12,8 +12,9 @@
   // Older browsers have none. A later script of the page may give this name to its menu.
   const { navigation } = window;
 
-  // A key outside a form belongs to a script, such as that of htmx.
-  const findFields = () => [...document.querySelectorAll("form input[name=_idempotency_key]")];
+  // A key outside a form belongs to a script, such as that of htmx. A form around the cells of a table has fields
+  // that are not inside its element.
+  const findFields = () => [...document.querySelectorAll("input[name=_idempotency_key]")].filter(({ form }) => form);
 
   const findAction = (form) => form.getAttribute("action") ?? "";
 
