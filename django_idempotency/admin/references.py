@@ -70,23 +70,22 @@ def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
                     yield name if field == "id" else field.removesuffix("_id"), str(value), True, is_ours
         elif _may_be_id(result):
             yield name, str(result), False, is_ours
-    # Only a 201 is about a row that the endpoint is named after. An action "refund" may answer with its order.
-    made = describe_request(key).rpartition(", ")[2].lower() if key.response_status == 201 else ""
-    for value in _read_answer(key):
-        yield made, value, False, True
+    for name, value in _read_answer(key):
+        yield name, value, False, True
 
 
-def _read_answer(key: Any) -> Iterator[str]:
-    """Yield the ids in the header ``Location`` and in the body of an answer."""
+def _read_answer(key: Any) -> Iterator[tuple[str, str]]:
+    """Yield the ids in the header ``Location`` and in the body of an answer, with the name of their model if known."""
     for header, value in key.response_headers or ():
         if header.lower() == "location" and key.response_status < 300:  # A redirect may lead to a row of any kind.
             with suppress(ValueError):  # The view may have sent what a client wrote.
-                yield urlsplit(value).path.rstrip("/").rpartition("/")[2]
+                yield "", urlsplit(value).path.rstrip("/").rpartition("/")[2]  # A number may be of any lookup_field.
     if key.response_body is not None:
         with suppress(ValueError, RecursionError):  # It may be packed by a codec.
             document = json.loads(bytes(key.response_body))
             if isinstance(document, dict) and _may_be_id(document.get("id")):
-                yield str(document["id"])
+                # An action "refund" may answer with its order. Its description, "Order, refund", names no model.
+                yield describe_request(key).lower() if key.response_status == 201 else "", str(document["id"])
 
 
 def _may_be_id(value: Any) -> bool:

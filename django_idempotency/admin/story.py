@@ -183,5 +183,5 @@ def describe_told(key: Any) -> str:
         status = describe_status(key.response_status)
         if key.attempts > 1:  # A sweeper, a retry or a person has found it out later.
             return _("%s, if they have asked again since") % status
-        return _("%s, and the same for each retry") % status
+        return status if key.response_body is None else _("%s, and the same for each retry") % status
     return _("No result yet.")

@@ -169,6 +169,9 @@ class TestDetail:
         assert "if they have asked again since" in viewer.get(detail(sealed(attempts=2))).content.decode()
         assert "the same for each retry" in viewer.get(detail(sealed(attempts=1))).content.decode()
 
+    def test_a_response_that_is_not_kept_is_promised_to_no_retry(self, viewer):
+        assert "the same for each retry" not in viewer.get(detail(sealed(response_body=None))).content.decode()
+
     def test_a_response_may_lead_to_what_is_no_url(self, viewer):
         assert viewer.get(detail(sealed(response_headers=[["Location", "//["]]))).status_code == 200
 

@@ -305,18 +305,23 @@ class TestStory:
         assert "Done once" in text(support.get(page_of(key)))
 
     def test_a_number_names_a_row_of_the_endpoint_only_if_that_has_created_it(self, support, alice):
-        """An action "refund" may answer with the number of its order."""
+        """An action "refund" may answer with the number of its order, and a URL may have any other number."""
         stranger = User.objects.create_user("stranger")
-        link, body = f'href="/admin/auth/user/{stranger.pk}/change/"', b'{"id": %d}' % stranger.pk
-        for status in (201, 200):
-            endpoint = "django.contrib.auth.views.Orders:user:POST"
-            key = answered(alice, key=str(status), endpoint=endpoint, status=status, response_body=body)
-            assert (link in support.get(page_of(key)).content.decode()) is (status == 201)
+        body = b'{"id": %d}' % stranger.pk
+
+        def is_linked(view, **answer):
+            key = answered(alice, key=str(uuid4()), endpoint=f"django.contrib.auth.views.{view}:POST", **answer)
+            return f'href="/admin/auth/user/{stranger.pk}/change/"' in support.get(page_of(key)).content.decode()
+
+        assert is_linked("UserViewSet:create", response_body=body)
+        assert not is_linked("UserViewSet:create", response_body=body, status=200)
+        assert not is_linked("OrderViewSet:user", response_body=body)
+        assert not is_linked("UserViewSet:create", response_headers=[["Location", f"/users/{stranger.pk}/"]])
 
     def test_nor_if_each_tenant_has_a_schema_with_its_own_numbers(self, support, alice, monkeypatch):
         monkeypatch.setattr("django_idempotency.admin.references.have_tenants_schemas", lambda: True)
         stranger = User.objects.create_user("stranger")
-        endpoint, body = "django.contrib.auth.views.Orders:user:POST", b'{"id": %d}' % stranger.pk
+        endpoint, body = "django.contrib.auth.views.UserViewSet:create:POST", b'{"id": %d}' % stranger.pk
         key = answered(alice, endpoint=endpoint, status=201, response_body=body)
         assert f"/auth/user/{stranger.pk}/" not in support.get(page_of(key)).content.decode()
 
