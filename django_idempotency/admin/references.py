@@ -75,11 +75,12 @@ def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
 
 
 def _read_answer(key: Any) -> Iterator[tuple[str, str]]:
-    """Yield the ids in the header ``Location`` and in the body of an answer, with the name of their model if known."""
+    """Yield the ids in the header ``Location`` and in the body of an answer, each after a guess of its model."""
     for header, value in key.response_headers or ():
         if header.lower() == "location" and key.response_status < 300:  # A redirect may lead to a row of any kind.
             with suppress(ValueError):  # The view may have sent what a client wrote.
-                yield "", urlsplit(value).path.rstrip("/").rpartition("/")[2]  # A number may be of any lookup_field.
+                # No guess: a number in a URL may be another field than the primary key.
+                yield "", urlsplit(value).path.rstrip("/").rpartition("/")[2]
     if key.response_body is not None:
         with suppress(ValueError, RecursionError):  # It may be packed by a codec.
             document = json.loads(bytes(key.response_body))

@@ -180,7 +180,7 @@ class TransactionConflict(_Retryable):
 
     slug = "transaction-conflict"
     title = "The database rolled this request back"
-    detail = "Nothing was kept, and the key is free. Repeat the request with the same key."
+    detail = "Nothing was kept. Repeat the request with the same key."
 
 
 class BrokenTransaction(IdempotencyError):
