@@ -93,6 +93,7 @@ def test_a_sqlite_that_is_locked_is_explained_too(superuser, sqlite_file, settin
     made = LaboratoryFile(sqlite_file)
     alias, writer = made.session(), made.session()
     settings.IDEMPOTENCY = all_shown("default", alias)
+    made.do("SELECT 1", alias=alias)  # If Django fails to set up a new connection, it does not close that.
     made.do("BEGIN EXCLUSIVE", alias=writer)
     try:
         response = superuser.get(LIST, {"db": alias})
