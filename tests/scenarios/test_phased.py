@@ -24,6 +24,7 @@ from django_idempotency.claims import claiming
 from django_idempotency.claims.claim import current_claim
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.core.operations import registry
+from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, Happened, MisusedOperation, NotStorable, derive_key, operation
 from django_idempotency.recovery import sweeping
@@ -555,6 +556,23 @@ def test_a_request_without_a_key_is_protected_from_everything_but_its_repetition
     assert (again.status_code, again.json()["amount"]) == (201, "1.10")
     assert REPLAYED not in again.headers
     assert (rows(), len(set(outside.keys))) == (4, 2)
+
+
+@pytest.mark.wide
+def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_key(site, pay):
+    @once(key="{amount}", name="scenarios.add_points")
+    def add_points(amount):
+        raise OperationalError from QueryCanceled()
+
+    def handler(call):
+        pay(amount=call.data["amount"])
+        add_points(call.data["amount"])
+
+    put_up(site, viewset, handler, required=False)
+    keyless, keyed = site.send(key=None), site.send()
+    assert (problem(keyless), keyless.get("Retry-After")) == ("outcome-unknown", None)
+    assert (problem(keyed), keyed.get("Retry-After")) == ("outcome-unknown", "1")
+    assert (site.send().status_code, rows()) == (201, 4)
 
 
 def test_another_operation_in_the_place_of_the_one_that_has_begun_is_for_a_person(site, pay, outside):
