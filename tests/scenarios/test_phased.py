@@ -575,6 +575,19 @@ def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_k
     assert (site.send().status_code, rows()) == (201, 4)
 
 
+@pytest.mark.wide
+def test_a_lasting_refusal_of_a_function_after_the_operation_is_left_to_the_project(site, pay):
+    add_points = once(key=lambda amount: "the same", name="scenarios.add_other_points")(lambda amount: None)
+    add_points("of another payment")
+
+    def handler(call):
+        pay(amount=call.data["amount"])
+        add_points(call.data["amount"])
+
+    put_up(site, function, handler)
+    assert site.send().exc_info[0] is KeyReused
+
+
 def test_another_operation_in_the_place_of_the_one_that_has_begun_is_for_a_person(site, pay, outside):
     outside.answers = [TimeoutError()]
     today = [pay, payment(outside)]
