@@ -260,10 +260,7 @@ class Claim:
             self.roll_back()  # A time limit may have interrupted this.
             raised = outcome_of(error)
             if isinstance(error, IdempotencyError):
-                error.record_id = self.row.id
-            if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:
-                # A sweeper may finish this operation, and a retry would begin another one.
-                error.detail, error.retry_after = "Do not repeat the request unless you know that it has failed.", None
+                self._address(error)
             raise
         finally:
             self.is_over = True
@@ -277,6 +274,14 @@ class Claim:
                     self._reporter.report_end(outcome)
             for call in self.after_end:
                 call()
+
+    def _address(self, error: IdempotencyError) -> IdempotencyError:
+        """Return ``error`` with the id of the record, and with advice that fits the client of this claim."""
+        error.record_id = self.row.id
+        if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:
+            # A sweeper may finish this operation, and a retry would begin another one.
+            error.detail, error.retry_after = "Do not repeat the request unless you know that it has failed.", None
+        return error
 
     def seal(self, response: RecordedResponse, *, durable: bool) -> None:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.

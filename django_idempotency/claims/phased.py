@@ -101,6 +101,12 @@ class PhasedClaim(CommittedClaim):
             durable=durable,
         )
 
+    def abandon(self, error: BaseException | None = None) -> None:
+        super().abandon(error)
+        if self.sealed is not None and isinstance(error, IdempotencyError) and error.retry_after is not None:
+            # A function after the operation would say that nothing was kept, and invite a retry even without a key.
+            raise self._address(OutcomeUnknown()) from error
+
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response that the operation has sealed, or None if no operation has begun.
 
@@ -108,7 +114,7 @@ class PhasedClaim(CommittedClaim):
         :raises ImproperlyConfigured: the view returned a success without an operation.
         """
         # If the operation has sealed its response, this does nothing.
-        self._settle(result.exception)
+        self._abandon(result.exception)
         if self.sealed is None:
             self.require_session()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
@@ -123,12 +129,6 @@ class PhasedClaim(CommittedClaim):
         return self.sealed
 
     def _abandon(self, error: BaseException | None) -> None:
-        self._settle(error)
-        if self.sealed is not None and isinstance(error, IdempotencyError) and error.retry_after is not None:
-            # A function after the operation would say that nothing was kept, and invite a retry even without a key.
-            raise OutcomeUnknown from error
-
-    def _settle(self, error: BaseException | None) -> None:
         """Release the key if no operation has begun, and hold it if the outcome of the operation is unknown.
 
         :raises OutcomeUnknown: the key is held.

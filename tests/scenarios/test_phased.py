@@ -30,12 +30,15 @@ from django_idempotency.operations import Declined, Happened, MisusedOperation, 
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
+from tests.support.listening import heard
 from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import api_exception, raises
 from .test_transactions import END_SESSION, end_session
 from .ways import Reply, every_framework, function, viewset
+
+__all__ = ["heard"]
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -559,7 +562,7 @@ def test_a_request_without_a_key_is_protected_from_everything_but_its_repetition
 
 
 @pytest.mark.wide
-def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_key(site, pay):
+def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_key(site, pay, heard):
     @once(key="{amount}", name="scenarios.add_points")
     def add_points(amount):
         raise OperationalError from QueryCanceled()
@@ -573,6 +576,7 @@ def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_k
     assert (problem(keyless), keyless.get("Retry-After")) == ("outcome-unknown", None)
     assert (problem(keyed), keyed.get("Retry-After")) == ("outcome-unknown", "1")
     assert (site.send().status_code, rows()) == (201, 4)
+    assert "unavailable" not in heard.take()
 
 
 @pytest.mark.wide
