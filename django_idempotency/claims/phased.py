@@ -9,7 +9,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
+from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, is_failure
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.progress import Progress
@@ -103,7 +103,7 @@ class PhasedClaim(CommittedClaim):
 
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)
-        if self.sealed is not None and isinstance(error, IdempotencyError) and error.retry_after is not None:
+        if self.sealed is not None and is_failure(error):
             # A function after the operation would say that nothing was kept, and invite a retry even without a key.
             raise self._address(OutcomeUnknown()) from error
 

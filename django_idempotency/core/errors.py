@@ -188,7 +188,13 @@ class BrokenTransaction(IdempotencyError):
 
     slug = "broken-transaction"
     title = "The request failed and left nothing behind"
-    detail = "The server met an error inside its database transaction. Nothing was kept, and the key is free."
+    detail = "The server met an error inside its database transaction. Nothing was kept."
+
+
+def is_failure(error: BaseException | None) -> bool:
+    """Return ``True`` if ``error`` says that an attempt has failed, and not that its key or content is wrong."""
+    may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
+    return may_pass or isinstance(error, BrokenTransaction)
 
 
 def without_arguments(error: BaseException) -> BaseException:

@@ -26,7 +26,6 @@ from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.errors import (
     AnonymousScope,
-    BrokenTransaction,
     Held,
     IdempotencyError,
     InProgress,
@@ -37,6 +36,7 @@ from ..core.errors import (
     ResponseNotStored,
     StoreUnavailable,
     TransactionConflict,
+    is_failure,
 )
 from ..core.fingerprint import Content, EmptyBody
 from ..core.headers import RAISED
@@ -86,12 +86,6 @@ class KeySource:
 
     def read_content(self) -> Content:
         return read_content(self.request, partial(by_user, self.request), self.args, self.kwargs, self.policy)
-
-
-def _has_failed(error: BaseException) -> bool:
-    """Return ``True`` if ``error`` says that this attempt has failed, and not that its key or content is wrong."""
-    may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
-    return may_pass or isinstance(error, BrokenTransaction)
 
 
 class Exchange:
@@ -184,7 +178,7 @@ class Exchange:
             self._hide_fields()
             raise report_outage(error) from error
         except IdempotencyError as error:  # The authentication may call a function under once.
-            self.is_in_charge = self.is_in_charge or (_has_failed(error) and find_unclaimed() is not None)
+            self.is_in_charge = self.is_in_charge or (is_failure(error) and find_unclaimed() is not None)
             raise
 
     def note_raised(self, error: Exception) -> None:
@@ -193,7 +187,7 @@ class Exchange:
         If it is a refusal that no retry helps against, it is about the key of a function under ``once``. To the client,
         it would say that something is wrong with the key of the request.
         """
-        if isinstance(error, IdempotencyError) and self._claim is not None and not _has_failed(error):
+        if isinstance(error, IdempotencyError) and self._claim is not None and not is_failure(error):
             self._of_function = ref(error)
 
     def is_refusal(self, error: Exception) -> TypeGuard[IdempotencyError]:
@@ -345,7 +339,7 @@ class Exchange:
             error = better
             raise
         finally:
-            if self.is_in_charge and _has_failed(error):
+            if self.is_in_charge and is_failure(error):
                 # We make a response of this error, so Django would commit. But the client repeats the request, and with
                 # it what comes in front of the view, such as a one-time code.
                 self._transactions.undo_request()

@@ -561,11 +561,18 @@ def test_a_request_without_a_key_is_protected_from_everything_but_its_repetition
     assert (rows(), len(set(outside.keys))) == (4, 2)
 
 
+def time_out(amount):
+    raise OperationalError from QueryCanceled()
+
+
+def break_transaction(amount):
+    transaction.set_rollback(True)
+
+
 @pytest.mark.wide
-def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_key(site, pay, heard):
-    @once(key="{amount}", name="scenarios.add_points")
-    def add_points(amount):
-        raise OperationalError from QueryCanceled()
+@pytest.mark.parametrize("fail", [time_out, break_transaction])
+def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_key(site, pay, heard, fail):
+    add_points = once(key="{amount}")(fail)
 
     def handler(call):
         pay(amount=call.data["amount"])
