@@ -11,6 +11,7 @@ from django.contrib.admin import AdminSite, ModelAdmin, register
 from django.contrib.auth.decorators import permission_required
 from django.contrib.auth.models import Group
 from django.core.exceptions import PermissionDenied
+from django.db import connections, transaction
 from django.urls import path, resolve
 from django.utils.decorators import method_decorator
 
@@ -121,6 +122,18 @@ def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed, a
     model_admin = IdempotentModelAdmin(Group, site)
     model_admin.message_user = lambda *_: None
     assert ([send().status_code for _ in range(2)], admin_user.logentry_set.count()) == ([302, 422], 1)
+
+
+def test_a_page_of_its_own_may_opt_out_of_atomic_requests(committed, admin_client, settings, monkeypatch):
+    class Groups(IdempotentModelAdmin):
+        @method_decorator(transaction.non_atomic_requests)
+        def copy_view(self, request):
+            return self.add_view(request)
+
+    monkeypatch.setitem(connections.settings["default"], "ATOMIC_REQUESTS", True)
+    settings.ROOT_URLCONF = (*urlpatterns, path("copy/", site.admin_view(Groups(Group, site).copy_view)))
+    responses = [admin_client.post("/copy/", {"name": "new", "_idempotency_key": "a-key"}) for _ in range(2)]
+    assert [(each.status_code, "Idempotent-Replayed" in each) for each in responses] == [(302, False), (302, True)]
 
 
 def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint(settings):
