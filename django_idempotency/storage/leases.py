@@ -57,7 +57,8 @@ def renew(connection: Any, leases: list[tuple[UUID, UUID, float]]) -> set[UUID]:
     """
     if connection.vendor == "mysql":
         return mariadb.renew(connection, leases)
-    ids, tokens, seconds = (list(column) for column in zip(*leases, strict=True))
+    ids, tokens, seconds = zip(*leases, strict=True)
     with connection.cursor() as cursor:
-        cursor.execute(_RENEW, (ids, tokens, seconds))
+        # psycopg refuses a list that has both an int and a float.
+        cursor.execute(_RENEW, (list(ids), list(tokens), [float(each) for each in seconds]))
         return {row[0] for row in cursor.fetchall()}

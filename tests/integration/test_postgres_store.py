@@ -315,6 +315,15 @@ def test_a_lease_is_renewed_for_its_owner_alone(owner):
     assert owner.store.find(lost.id).lease_left < 6
 
 
+@pytest.mark.wide
+def test_one_round_can_end_a_lease_and_renew_another(owner):
+    ended, running = (owner.own(new_claim(lease=5.0)) for _ in range(2))
+    with own_connection(owner.alias) as connection:
+        leases.renew(connection, [(ended.id, ended.owner_token, 0), (running.id, running.owner_token, 60.0)])
+    assert owner.store.find(ended.id).lease_left <= 0
+    assert owner.store.find(running.id).lease_left > 20
+
+
 def test_renewing_rows_of_which_one_is_being_sealed_renews_the_others_at_once(owner, rival):
     moving, staying = (owner.own(new_claim(lease=5.0)) for _ in range(2))
     due = [(each.id, each.owner_token, 60.0) for each in (moving, staying)]
