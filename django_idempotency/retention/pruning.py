@@ -42,8 +42,8 @@ _RETRY_SECONDS = 0.2
 # They are locks, time-outs, deadlocks, a pending detachment, a table that is gone or detached, a changed catalog row.
 _TRANSIENT = frozenset({"55P03", "57014", "40P01", "40001", "55000", "42P01", "XX000"})
 
-# Errors that end the run: the role lacks a right, or the server is a replica.
-_HOPELESS = frozenset({"42501", "25006"})
+# Errors that end the run: a missing right, a replica, and transaction_timeout, which ends the session.
+_HOPELESS = frozenset({"42501", "25006", "25P04"})
 
 # While a chunk is deleted, nobody else can write to SQLite. Whoever waits for that looks again every 0.1 seconds.
 _CHUNK = 500

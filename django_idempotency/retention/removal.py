@@ -24,6 +24,11 @@ _ADVISORY_LOCK = 0x1DE3_0002
 # Requests queue behind a lock that pruning waits for, so it waits no longer than this.
 _LOCK_TIMEOUT = "50ms"
 
+# By way of pg_settings, because transaction_timeout came with PostgreSQL 17. NULL resets them.
+_SET_OTHER_TIMEOUTS = """
+SELECT set_config(name, %s, false) FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')
+"""
+
 _OLDEST_TRANSACTION = """
 SELECT a.pid, extract(epoch FROM clock_timestamp() - a.xact_start)
 FROM pg_locks AS l JOIN pg_stat_activity AS a ON a.pid = l.pid
@@ -36,7 +41,7 @@ ORDER BY a.xact_start LIMIT 1
 def begin(connection: BaseDatabaseWrapper, *, patience: timedelta) -> bool:
     """Prepare the pruner's own connection.
 
-    :param patience: how long a DETACH may wait, whatever the role's ``statement_timeout``.
+    :param patience: how long a DETACH may wait, whatever the time limits of the role.
     :returns: ``True`` if no other pruner is at work, ``False`` otherwise.
     """
     with connection.cursor() as cursor:
@@ -46,7 +51,7 @@ def begin(connection: BaseDatabaseWrapper, *, patience: timedelta) -> bool:
         if not cursor.fetchone()[0]:
             return False
         cursor.execute(f"SET statement_timeout = {max(1, round(patience.total_seconds() * 1000))}")
-        cursor.execute("SET lock_timeout = 0")
+        cursor.execute(_SET_OTHER_TIMEOUTS, ["0"])
         return True
 
 
@@ -57,7 +62,7 @@ def end(connection: BaseDatabaseWrapper) -> None:
             cursor.execute("SELECT pg_advisory_unlock_all()")
             # The database engine of the project may put the connection into a pool of its own.
             cursor.execute("RESET statement_timeout")
-            cursor.execute("RESET lock_timeout")
+            cursor.execute(_SET_OTHER_TIMEOUTS, [None])
 
 
 def _is_pooled(connection: BaseDatabaseWrapper, cursor: Any) -> bool:

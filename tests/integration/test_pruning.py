@@ -409,6 +409,23 @@ def test_the_roles_time_outs_do_not_cut_it_short(lab, crowd):
 
 
 @pytest.mark.full
+def test_a_transaction_timeout_ends_the_run_only_behind_a_pooler(lab, monkeypatch):
+    if connections[lab.aliases[0]].pg_version < 170000:
+        pytest.skip("this server has no transaction_timeout")
+    (name,) = make_past(lab, 2)
+    monkeypatch.setattr(pruning, "DETACH_TIMEOUT", timedelta(seconds=3))
+    alias = lab.session(server={"transaction_timeout": "2s"})
+    with older_transaction(lab):
+        assert fates(lab, alias) == {name: PruneOutcome.POSTPONED}
+    assert fates(lab) == {name: PruneOutcome.DROPPED}
+
+    make_past(lab, 3)
+    monkeypatch.setattr(removal, "_is_pooled", lambda *_: True)
+    with older_transaction(lab), pytest.raises(Error, match="transaction timeout"):
+        next(prune(alias))
+
+
+@pytest.mark.full
 def test_of_two_pruners_one_does_nothing(lab, crowd):
     (name,) = make_past(lab, 2)
     with older_transaction(lab):
