@@ -73,6 +73,9 @@ def _ends_session(error: BaseException) -> bool:
 JUST_MOVING = "40001"
 """SQLSTATE of a write to a row that is being moved to another partition: its claim has just been sealed."""
 
+_POOL_IS_BUSY = "53300"
+"""SQLSTATE with which Odyssey ends a session that has waited too long for a connection to the server."""
+
 _TRANSIENT = {
     "40001": "it could not be serialized with another transaction",
     "40P01": "it was in a deadlock with another transaction",
@@ -129,13 +132,13 @@ def is_lost(state: str | None) -> bool:
 
     ``None`` is one too. What the session was doing may have been done.
     """
-    return state is None or state.startswith(("08", "57P"))
+    return state is None or state.startswith(("08", "57P", _POOL_IS_BUSY))
 
 
 def is_cut_short(error: BaseException) -> bool:
     """Return ``True`` if a message with several statements may have ended after its COMMIT, ``False`` otherwise."""
-    if _message(error) == "query_wait_timeout":  # PgBouncer had no free connection, so the server has seen nothing.
-        return False
+    if _message(error) == "query_wait_timeout" or sqlstate(error) == _POOL_IS_BUSY:
+        return False  # The pooler had no free connection, so the server has seen nothing.
     return is_out_of_reach(error) or sqlstate(error) == "57014"
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from django.db import InternalError, OperationalError
-from psycopg.errors import InternalError_, OperatorIntervention
+from psycopg.errors import InternalError_, OperatorIntervention, TooManyConnections
 from psycopg.pq import DiagnosticField
 
-from django_idempotency.storage.errors import is_out_of_reach
+from django_idempotency.storage.errors import is_cut_short, is_out_of_reach
 
 
 def caused(error, cause):
@@ -27,6 +27,11 @@ def test_pgpool_ends_a_session_that_is_idle_and_one_whose_server_has_reset_the_c
     reset = InternalError_(info={DiagnosticField.SEVERITY: b"ERROR", DiagnosticField.SOURCE_FILE: b"pool_stream.c"})
     assert is_out_of_reach(caused(OperationalError(), idle))
     assert is_out_of_reach(caused(InternalError(), reset))
+
+
+def test_odyssey_ends_a_session_that_finds_its_pool_busy_and_the_server_sees_nothing():
+    busy = caused(OperationalError(), TooManyConnections())
+    assert (is_out_of_reach(busy), is_cut_short(busy)) == (True, False)
 
 
 def test_an_error_of_the_project_is_not_inspected():
