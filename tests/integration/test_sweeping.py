@@ -393,6 +393,8 @@ def test_a_connection_that_broke_while_the_other_side_was_asked_does_not_keep_it
 
 @pytest.mark.full
 def test_that_nobody_knows_the_time_postpones_it(workshop, monkeypatch):
+    if not workshop.store.partitioned:
+        pytest.skip("the other stores need the time to find a stale claim at all")
     stale(workshop, [TimeoutError()], resolver=look_up(Unknown()))
     monkeypatch.setattr(type(workshop.store), "now", Mock(side_effect=OperationalError))
     assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
