@@ -38,7 +38,7 @@ def database_faults(alias: str, terms: Terms) -> Iterator[CheckMessage]:
             yield found(
                 "E030",
                 f"A table on {alias!r} is locked, and requests may wait for it too.",
-                "Find out who holds the lock, or waits for it. It may be a migration, a backup or a full VACUUM.",
+                "Find out who holds the lock, or waits for it. It may be a migration, a backup or maintenance.",
             )
         elif is_missing(error):
             yield from _lacking(alias, ["a table of this app"])

@@ -192,7 +192,7 @@ class BrokenTransaction(IdempotencyError):
 
 
 def is_failure(error: BaseException | None) -> bool:
-    """Return ``True`` if ``error`` says that an attempt has failed, and not that its key or content is wrong."""
+    """Return ``True`` for a refusal that a retry may get past, and for a broken transaction, ``False`` otherwise."""
     may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
     return may_pass or isinstance(error, BrokenTransaction)
 

@@ -1,7 +1,7 @@
 """Create the partitions for sealed keys, as far ahead as MAX_RETENTION asks for.
 
-The processes that serve requests do this themselves if their role may create tables. If it may not, run this command
-daily as the owner of the table. Existing partitions are not changed.
+Without the scheduled task of Celery, run this command daily as the owner of the table. A request creates a partition
+only in an emergency. Existing partitions are not changed.
 """
 
 from __future__ import annotations
