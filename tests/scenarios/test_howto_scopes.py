@@ -81,6 +81,16 @@ def test_each_application_is_a_caller_for_each_of_its_users(site, settings, fiel
         assert problem(site.send(headers=refused)) == "anonymous-scope"
 
 
+@pytest.mark.wide
+def test_a_user_who_belongs_to_a_client_is_not_taken_for_a_token(site, settings, monkeypatch):
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_application").IDEMPOTENCY
+    monkeypatch.setattr(User, "client_id", 1, raising=False)
+    users = {name: User.objects.create(username=name) for name in ("ben", "eve")}
+    # As with the session authentication of Django Ninja, request.auth is the user.
+    site.add(viewset(Handling(answers()), {}, **authenticating(lambda request: (users[request.headers["User"]],) * 2)))
+    assert_callers(site, {"User": "ben"}, {"User": "ben"}, {"User": "eve"})
+
+
 def test_a_user_is_another_caller_in_another_tenant(site, settings):
     settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_tenant_and_user").IDEMPOTENCY
     protected = viewset(Handling(answers()), {}, permission_classes=[])
