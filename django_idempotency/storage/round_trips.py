@@ -74,8 +74,10 @@ class NestedSavepoint:
     def undo(self) -> None:
         self._exit(_Undone())
         self.enter()
-        # MariaDB has undone the claim as well if it ended a deadlock. An exception handler may still use the database.
-        self._connection.needs_rollback = False
+        # Django marks the transaction if the rollback fails. If a wrapper has prevented it, the writes are still there.
+        # If MariaDB has ended a deadlock, they are gone, and an exception handler may still use the database.
+        if self._connection.errors_occurred:
+            self._connection.needs_rollback = False
 
     def leave(self, *, rolling_back: bool = False) -> None:
         # In a broken transaction, or without a connection, releasing a savepoint raises. Undoing it never does.

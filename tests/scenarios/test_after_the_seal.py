@@ -27,7 +27,7 @@ from tests.support.keys import Keys, new_claim
 from tests.support.outside import lapse
 
 from .site import Handling, assert_replays, effect, problem, records, rows
-from .table import answers
+from .table import answers, api_exception, raises
 from .ways import WAYS, Reply
 
 pytestmark = [
@@ -84,6 +84,19 @@ def test_a_wrapper_that_ends_the_transaction_is_no_success(site, mode, breaks):
     first = site.send()
     assert first.status_code == 201
     assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+def test_a_refusal_is_not_sealed_if_a_wrapper_has_kept_its_writes_from_being_undone(site):
+    def break_before_rollback(execute, sql, *arguments):
+        if sql.startswith("ROLLBACK TO"):
+            marks_for_rollback()
+        return execute(sql, *arguments)
+
+    site.add(WAYS["viewset"](Handling(raises(lambda: api_exception(402))), {}))
+    with connection.execute_wrapper(break_before_rollback):
+        assert (site.send().status_code, rows(), records()) == (503, 0, 0)
+    assert (site.send().status_code, rows(), records()) == (402, 0, 1)
 
 
 def commits(*_):
