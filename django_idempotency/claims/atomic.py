@@ -203,7 +203,8 @@ class TransactionalClaim(Claim):
         is_broken |= result.exception is None and self.transactions.any_is_broken()
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         self.require_session()  # A project may turn any error into a 400, which clients do not retry.
-        self._require_unbroken(result)
+        if result.status < 400:  # A refusal can be sealed without the writes of the view, which are undone below.
+            self._require_unbroken(result)
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved
         if decision is Decision.SEAL and self._trouble.errors and (is_refusal or result.exception is not None):
@@ -235,8 +236,9 @@ class TransactionalClaim(Claim):
         return self._trouble.lost_session
 
     def _require_unbroken(self, result: HandlerResult) -> None:
-        """:raises BrokenTransaction: the view returned a success, and one of its transactions can only roll back."""
-        if result.exception is None and result.status < 400 and (self._was_broken or self.transactions.any_is_broken()):
+        """:raises BrokenTransaction: the view has returned, and one of its transactions can only roll back."""
+        is_undone_success = self._was_broken and result.status < 400
+        if result.exception is None and (is_undone_success or self.transactions.any_is_broken()):
             logger.error(
                 "%s: the view returned %d, and its transaction can only roll back. If the view has caught a database "
                 "error, put that statement into an atomic() block of its own, and catch the error around the block.",

@@ -285,11 +285,12 @@ def test_a_database_that_the_view_has_not_used_gets_no_statement(site, in_atomic
 
 
 @postgres_only
-def test_a_wrapper_that_breaks_another_database_at_the_last_statement_is_no_success(site, in_atomic_requests, other):
+@pytest.mark.parametrize("status", [201, pytest.param(402, marks=pytest.mark.wide)])
+def test_nothing_is_kept_if_the_last_statement_breaks_another_database(site, in_atomic_requests, other, status):
     in_atomic_requests(True, "default")
     in_atomic_requests(True, other)
 
-    site.add(WAYS["function"](Handling(answers()), {}))
+    site.add(WAYS["function"](Handling(answers(status)), {}))
     site.client("ann")
     with after_statements(lambda: transaction.set_rollback(True, using=other), "RELEASE"):
         assert (problem(site.send()), rows()) == ("broken-transaction", 0)
