@@ -194,7 +194,7 @@ class TransactionalClaim(Claim):
     def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response to seal, or None if the rules release the key.
 
-        :raises BrokenTransaction: the view returned a success, and the transaction cannot commit.
+        :raises BrokenTransaction: the transaction cannot commit what the response tells the client.
         :raises TransactionConflict: the session of the database has ended, which has undone the writes of the view.
         """
         self._notice_trouble()

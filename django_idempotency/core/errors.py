@@ -184,7 +184,7 @@ class TransactionConflict(_Retryable):
 
 
 class BrokenTransaction(IdempotencyError):
-    """The view returned a success, and its transaction could no longer commit."""
+    """The view returned a response, and its transaction could no longer commit."""
 
     slug = "broken-transaction"
     title = "The request failed and left nothing behind"

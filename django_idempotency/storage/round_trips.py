@@ -74,9 +74,10 @@ class NestedSavepoint:
     def undo(self) -> None:
         self._exit(_Undone())
         self.enter()
-        # Django marks the transaction if the rollback fails. If a wrapper has prevented it, the writes are still there.
-        # If MariaDB has ended a deadlock, they are gone, and an exception handler may still use the database.
-        if self._connection.errors_occurred:
+        # If the rollback fails, Django marks the transaction. The mark must stay if a wrapper is the cause, or the
+        # writes would be sealed. After an error of the database, such as a deadlock of MariaDB, or without a
+        # connection, the key is released instead. An exception handler may then try to use the database.
+        if self._connection.errors_occurred or self._connection.closed_in_transaction:
             self._connection.needs_rollback = False
 
     def leave(self, *, rolling_back: bool = False) -> None:

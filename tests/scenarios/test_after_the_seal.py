@@ -99,6 +99,17 @@ def test_a_refusal_is_not_sealed_if_a_wrapper_has_kept_its_writes_from_being_und
     assert (site.send().status_code, rows(), records()) == (402, 0, 1)
 
 
+@pytest.mark.wide
+def test_a_view_that_closes_its_connection_under_a_wrapper_keeps_its_refusal(site):
+    def close_and_decline():
+        connection.close()
+        return api_exception(402)
+
+    site.add(WAYS["viewset"](Handling(raises(close_and_decline)), {}))
+    with connection.execute_wrapper(lambda execute, *arguments: execute(*arguments)):
+        assert (site.send().status_code, rows(), records()) == (402, 0, 0)
+
+
 def commits(*_):
     connection.connection.commit()
 
