@@ -263,12 +263,12 @@ class RequestTransactions:
             cause = failure or reason
             # Django counts blocks. If an inner one stayed open, it would end instead of ours.
             for atomic in (*reversed(blocks[alias].inner), blocks[alias].atomic):
-                if atomic is blocks[alias].atomic and blocks[alias].leave_front(rolling_back=cause is not None):
-                    continue
                 try:
+                    if atomic is blocks[alias].atomic and blocks[alias].leave_front(rolling_back=cause is not None):
+                        continue
                     atomic.__exit__(type(cause) if cause else None, cause, cause.__traceback__ if cause else None)
                 except BaseException as error:  # noqa: BLE001 - raised below
-                    if atomic in blocks[alias].connection.atomic_blocks:  # A time limit came before Django ended it.
+                    if atomic in blocks[alias].connection.atomic_blocks:  # A wrapper or a time limit came in between.
                         atomic.__exit__(type(error), error, error.__traceback__)
                     close_if_left_open(blocks[alias].connection)
                     failure = error

@@ -544,6 +544,27 @@ class TestSeveralDatabases:
         monkeypatch.undo()
         assert (status, rows()) == (503 if is_key_lost else 400, 0)
 
+    @pytest.mark.wide
+    def test_a_wrapper_that_refuses_each_statement_leaves_no_transaction_open(self, site, in_atomic_requests, other):
+        """A wrapper that limits the queries of a request also refuses the rollback to a savepoint."""
+
+        class ReadsBoth(BasePermission):
+            def has_permission(self, request, view):
+                return [Transfer.objects.using(alias).count() for alias in ("default", other)] == [0, 0]
+
+        def exceed_limit(call):
+            for alias in ("default", other):
+                wrappers.enter_context(connections[alias].execute_wrapper(Mock(side_effect=LookupError)))
+            effect()
+
+        in_atomic_requests(True, "default")
+        in_atomic_requests(True, other)
+        site.add(viewset(Handling(exceed_limit), {}, permission_classes=[ReadsBoth]))
+        with contextlib.ExitStack() as wrappers:
+            assert site.send().status_code == 500
+        assert (connection.in_atomic_block, connections[other].in_atomic_block) == (False, False)
+        assert (rows(), records()) == (0, 0)
+
     @pytest.mark.full
     def test_a_refusal_commits_nothing_if_one_of_them_can_only_roll_back(self, site, in_atomic_requests, other, mode):
         def handle(call):
