@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -61,7 +62,7 @@ def from_body(field: str) -> KeyFinder:
     """Find the key in a field of a JSON document or a form, such as ``id`` or ``event.id``."""
 
     def find(request: Any) -> object:
-        fields = _read_fields(request)
+        fields = _read_fields(request, field)
         if hasattr(fields, "getlist"):  # In a form, a dot is a part of the name.
             return fields.get(field)
         for name in field.split("."):
@@ -83,7 +84,7 @@ def name_in_meta(header: str) -> str:
     return "HTTP_" + header.upper().replace("-", "_")
 
 
-def _read_fields(request: Any) -> Any:
+def _read_fields(request: Any, wanted: str) -> Any:
     if hasattr(type(request), "data"):  # The REST framework parses a body only once.
         return request.data
     if request.content_type == FORM and not looks_like_json(request.body):
@@ -91,7 +92,7 @@ def _read_fields(request: Any) -> Any:
         # A key is ASCII. The charset of the client could be one that takes seconds to decode, such as punycode.
         return QueryDict(request.body)
     if request.content_type == MULTIPART:
-        return _read_multipart(request)
+        return _read_multipart(request, wanted)
     # Some providers, such as Amazon SNS, send JSON as text/plain.
     try:
         return json.loads(request.body)
@@ -104,12 +105,13 @@ class _SkippingHandler(FileUploadHandler):
         raise SkipFile
 
 
-def _read_multipart(request: Any) -> Any:
-    # A middleware may have replaced the method after Django has parsed the form.
-    if request.method == "POST" or vars(request).get("_post"):
+def _read_multipart(request: Any, wanted: str) -> Any:
+    # A middleware may have replaced the method after Django has parsed the form, or added a field to an unparsed one.
+    if request.method == "POST" or wanted in (vars(request).get("_post") or ()):
         return request.POST
+    stream = io.BytesIO(request.body) if hasattr(request, "_body") else request  # as Django chooses for a POST
     try:
         # Not in the client's charset, as above. Without a handler, Django would read the whole body into memory.
-        return MultiPartParser(request.META, request, [_SkippingHandler()]).parse()[0]
+        return MultiPartParser(request.META, stream, [_SkippingHandler()]).parse()[0]
     except FORM_ERRORS:
         return None  # The view may not need the form.

@@ -1,7 +1,7 @@
 """Read the body of a request for its fingerprint, and leave all of it to the view.
 
 Authentication and permissions come first, and may have read the body too. Django has no public way to rewind the stream
-of a request, so this module uses private names of the request. No other module does.
+of a request, so this module uses private names of the request. No other module writes to them.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ from django_idempotency.operations import operation
 from tests.support.multipart import multipart
 
 from .site import Handling, assert_replays, effect, problem, records, rows
+from .table import answers
 from .ways import WAYS, Reply, function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -234,3 +235,47 @@ def test_the_key_of_a_multipart_form_that_django_does_not_parse(site):
     assert first.json() == len(body)
     assert_replays(again, first)
     assert problem(site.send(None, body, method="PATCH", content_type="multipart/form-data")) == "missing-key"
+
+
+def adds_a_field(get_response):
+    def middleware(request):
+        request.POST = request.POST.copy()
+        request.POST["tenant"] = "acme"
+        return get_response(request)
+
+    return middleware
+
+
+def keeps_the_body(get_response):
+    def middleware(request):
+        request._body = request.read()
+        return get_response(request)
+
+    return middleware
+
+
+def takes_the_method_from_the_form(get_response):
+    def middleware(request):
+        request.method = request.POST["_method"]
+        return get_response(request)
+
+    return middleware
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("middleware", "method"),
+    [("adds_a_field", "PATCH"), ("keeps_the_body", "PATCH"), ("takes_the_method_from_the_form", "POST")],
+)
+def test_a_middleware_does_not_hide_the_key_of_a_multipart_form(site, settings, middleware, method):
+    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.{middleware}"]
+    site.add(function(Handling(answers(200)), {"key": from_body("id")}))
+
+    def send(amount):
+        body, content_type = multipart([("id", "evt_1"), ("_method", "PATCH"), ("amount", amount)], [])
+        return site.send(None, body, method=method, content_type=content_type)
+
+    first = send("5")
+    assert first.status_code == 200
+    assert_replays(send("5"), first)
+    assert problem(send("6")) == "key-reused"
