@@ -13,6 +13,7 @@ import psycopg
 import pytest
 from django.contrib.auth.models import Group
 from django.db import Error, IntegrityError, connection, connections, transaction
+from django.http import StreamingHttpResponse
 from django.test.utils import CaptureQueriesContext
 
 from django_idempotency import Decision, IdempotencyMode, OutcomeRules
@@ -305,6 +306,24 @@ def test_nothing_is_kept_if_the_last_statement_breaks_another_database(site, in_
     site.client("ann")
     with after_statements(lambda: transaction.set_rollback(True, using=other), "RELEASE"):
         assert (problem(site.send()), rows()) == ("broken-transaction", 0)
+
+
+@postgres_only
+@pytest.mark.wide
+def test_nothing_is_kept_if_the_stream_of_a_refusal_breaks_another_database(site, in_atomic_requests, other):
+    def chunks():
+        with contextlib.suppress(IntegrityError):
+            Group.objects.using(other).bulk_create([Group(name="twice"), Group(name="twice")])
+        yield b"declined"
+
+    def decline(call):
+        effect()
+        return StreamingHttpResponse(chunks(), status=402)
+
+    in_atomic_requests(True, "default")
+    in_atomic_requests(True, other)
+    site.add(WAYS["function"](Handling(decline), {}))
+    assert (problem(site.send()), rows(), records()) == ("broken-transaction", 0, 0)
 
 
 @postgres_only
