@@ -10,9 +10,12 @@ from asgiref.sync import async_to_sync
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.contrib.sessions.models import Session
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import connection
 from django.http import HttpResponse
 from django.utils import timezone
 
+from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
 from tests.support.asgi import Visit
@@ -148,3 +151,47 @@ def test_of_many_at_once_one_runs():
     assert sorted(answer.replayed for answer in answers) == [False, True, True, True, True]
     assert len({answer.body for answer in answers}) == 1
     assert left_by("k") == (HALVES, ["sealed"])
+
+
+@pytest.mark.wide
+class TestUnsafeQueriesAllowed:
+    """With DJANGO_ALLOW_ASYNC_UNSAFE, Django lets the event loop query the database, on a connection of its own."""
+
+    @pytest.fixture
+    def send(self, monkeypatch, async_rf):
+        """Send a key to a protected view, while another task does ``meanwhile`` on the same connection."""
+        monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "true")
+
+        async def send(in_view=lambda: None, meanwhile=lambda: None, status=201, **policy):
+            entered, may_go_on = asyncio.Event(), asyncio.Event()
+
+            @idempotent_view(scope=lambda request: "ann", endpoint="order", **policy)
+            async def order(request):
+                entered.set()
+                await may_go_on.wait()
+                in_view()
+                return HttpResponse(status=status)
+
+            connection.ensure_connection()
+            request = asyncio.ensure_future(order(async_rf.post("/", headers={"Idempotency-Key": "k"})))
+            try:
+                await entered.wait()
+                meanwhile()
+            finally:
+                may_go_on.set()
+                await asyncio.wait([request])
+                connection.close()
+            return request.result()
+
+        return async_to_sync(send)
+
+    def test_a_view_cannot_write_beside_its_transaction(self, send):
+        with pytest.raises(SynchronousOnlyOperation, match="outside the transaction"):
+            send(in_view=lambda: Transfer.objects.create(memo="k", kind=Transfer.Kind.DEPOSIT))
+        assert left_by("k") == (0, [])
+
+    def test_other_requests_can_still_query(self, send):
+        assert send(meanwhile=Transfer.objects.count).status_code == 201
+
+    def test_so_can_a_view_that_has_no_transaction(self, send):
+        assert send(in_view=Transfer.objects.count, status=404, mode=IdempotencyMode.PHASED).status_code == 404
