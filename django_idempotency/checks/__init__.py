@@ -39,6 +39,7 @@ def check_settings(**_: Any) -> list[CheckMessage]:
         *(fault for alias in current().DATABASES for fault in settings.database(alias)),
         *settings.routing(),
         *settings.key_routers(),
+        *settings.tables_of_tenants(),
         *settings.atomic_requests(),
         *settings.cors_headers(),
     ]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from operator import itemgetter
+from typing import Any
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -156,6 +157,31 @@ def hidden_databases() -> Iterator[CheckMessage]:
             "Name the aliases that all staff may see in IDEMPOTENCY['ADMIN_DATABASES']. If each database has staff of "
             "its own, silence this check.",
         )
+
+
+def tables_of_tenants() -> Iterator[CheckMessage]:
+    """Check that no schema of a tenant gets a table of keys. Its requests would use that one."""
+    for setting, listed_apps in _apps_of_tenants().items() if have_tenants_schemas() else ():
+        if any(getattr(each, "name", each).partition(".")[0] == "django_idempotency" for each in listed_apps):
+            yield found(
+                "E059",
+                f"{setting} gives each tenant a table of keys. The sweeper, the pruner and status see only that of the "
+                "public schema, so nobody would finish or report an interrupted operation.",
+                "List 'django_idempotency' only for the public schema. If tenants have its tables already, move their "
+                "keys to the public schema, and drop those tables.",
+            )
+
+
+def _apps_of_tenants() -> dict[str, Iterable[Any]]:
+    """Return the apps that tenants have tables of, by the setting that lists them."""
+    if apps.is_installed("django_pgschemas"):
+        setting, public = "TENANTS", "public"
+    elif getattr(django_settings, "HAS_MULTI_TYPE_TENANTS", False):
+        setting, public = "TENANT_TYPES", getattr(django_settings, "PUBLIC_SCHEMA_NAME", "public")
+    else:
+        return {"TENANT_APPS": getattr(django_settings, "TENANT_APPS", ())}
+    kinds = getattr(django_settings, setting, {}).items()
+    return {f"{setting}[{name!r}]": kind.get("APPS", ()) for name, kind in kinds if name != public}
 
 
 def atomic_requests() -> Iterator[CheckMessage]:

@@ -14,6 +14,7 @@ from types import FunctionType, SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from django.apps import apps
 from django.contrib import admin
 from django.contrib.admin import AdminSite
 from django.contrib.auth.decorators import login_required, user_passes_test
@@ -1190,6 +1191,19 @@ def region_by_host(get_response):
 
 
 class TestProjects:
+    @pytest.mark.wide
+    @pytest.mark.parametrize("setting", ["TENANT_APPS", "TENANT_TYPES", "TENANTS"])
+    def test_tenants_get_no_table_of_keys(self, settings, monkeypatch, setting):
+        of_tenants = ["shop"]
+        kinds = {"public": {"APPS": ["django_idempotency"]}, "default": {"APPS": of_tenants}}
+        setattr(settings, setting, of_tenants if setting == "TENANT_APPS" else kinds)
+        settings.TENANT_MODEL, settings.HAS_MULTI_TYPE_TENANTS = "customers.Client", setting == "TENANT_TYPES"
+        monkeypatch.setattr(apps, "is_installed", lambda name: (name, setting) == ("django_pgschemas", "TENANTS"))
+        assert check_settings() == []
+        of_tenants.append("django_idempotency.apps.IdempotencyConfig")
+        (message,) = check_settings()
+        assert (ids([message]), message.msg.startswith(setting)) == ({"E059"}, True)
+
     @pytest.mark.parametrize("engine", ["django_tenants.postgresql_backend", "django_pgschemas.postgresql", None])
     def test_schemas_for_tenants_need_a_scope_that_names_them(self, of_views, settings, add_database, engine):
         views = [_Protected.as_view(), idempotent_view(_plain), _Chooses.as_view(), _Handler.as_view()]
