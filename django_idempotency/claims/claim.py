@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
 
-from asgiref.sync import SyncToAsync
 from django.db import Error as DatabaseFailure, IntegrityError, connections
 
 from ..core.contexts import contextmanager
@@ -42,6 +41,7 @@ from ..storage.errors import (
 from ..storage.leftovers import Leftovers
 from ..storage.resets import Resets
 from ..storage.transactions import within_test_case
+from .event_loops import shield_coroutines
 from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
@@ -355,12 +355,6 @@ def find_current_claim() -> Claim | None:
     while claim is not None and claim.is_over:
         claim = claim.outer
     return claim
-
-
-def shield_coroutines() -> None:
-    """Let what this thread awaits by ``async_to_sync()`` run to its end, even if the client of the request hangs up."""
-    # asgiref cancels the tasks in this list, and has no public switch. It sets a new one with each call in a thread.
-    SyncToAsync.threadlocal.task_context = None
 
 
 def is_rolled_back(error: BaseException) -> bool:

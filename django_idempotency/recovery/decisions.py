@@ -14,7 +14,7 @@ from uuid import uuid4
 
 from django.db import connections, transaction
 
-from ..claims.claim import shield_coroutines
+from ..claims.event_loops import shield_coroutines
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.documents import as_document

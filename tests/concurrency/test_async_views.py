@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
+import sys
 from itertools import product
 
 import pytest
@@ -21,6 +24,7 @@ from example_project.payments.models import Transfer
 from tests.support.asgi import Visit
 from tests.support.async_urls import HALVES, WAYS
 from tests.support.leases import states
+from tests.support.servers import url_of_tests
 
 pytestmark = [pytest.mark.urls("tests.support.async_urls"), pytest.mark.usefixtures("quick_flush", "transactional_db")]
 
@@ -56,6 +60,37 @@ def test_a_client_that_hangs_up_stops_no_view(pausing):
         assert (visit.status, left_by(key)) == (None, (HALVES, ["sealed"] * number)), key
         retry = asyncio.run(Visit(f"/{way}/", key).stay())
         assert (retry.status, retry.replayed, left_by(key)) == (201, True, (HALVES, ["sealed"] * number)), key
+
+
+STOPS_ITS_LOOP = """
+import asyncio, atexit, sys, django
+django.setup()
+from django.conf import settings
+from django.db.models.signals import pre_save
+from tests.support.asgi import Visit
+
+settings.ALLOWED_HOSTS = ["testserver"]
+loop = asyncio.new_event_loop()
+request = loop.create_task(Visit(sys.argv[1], "k").stay())
+stops = [loop.stop]
+pre_save.connect(lambda **_: stops and loop.call_soon_threadsafe(stops.pop()), weak=False)
+atexit.register(lambda: print(loop.run_until_complete(asyncio.sleep(0, "tidied up"))))
+loop.run_forever()
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("way", "left"), [("async", ["sealed"]), ("mixed", ["sealed"]), ("unclaimed", [])])
+def test_a_process_ends_although_its_server_has_stopped_the_event_loop_under_a_view(way, left):
+    """As Daphne and Granian do. The thread of the view would wait for ever, and keep its rows locked."""
+    environment = {
+        "DATABASE_URL": url_of_tests(),
+        "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
+        "ROOT_URLCONF": "tests.support.async_urls",
+    }
+    command = [sys.executable, "-c", STOPS_ITS_LOOP, f"/{way}/"]
+    printed = subprocess.check_output(command, env=os.environ | environment, text=True, timeout=30)
+    assert (left_by("k"), printed) == ((HALVES, left), "tidied up\n")
 
 
 @pytest.mark.full
