@@ -60,6 +60,10 @@ class FingerprintRules:
         for path in (*self.include, *self.exclude):
             if not all(path.split(".")):
                 raise ValueError(f"FingerprintRules: {path!r} is not a path of names joined by single dots.")
+            if "*" in path.split(".") or "[]." in path or "[*]" in path:  # It would find no field, and compare nothing.
+                raise ValueError(
+                    f"FingerprintRules: write {path!r} without a wildcard: a path applies to each element."
+                )
         for header in self.headers:
             if not is_header_name(header):
                 raise ValueError(f"FingerprintRules: {header!r} is not the name of a header.")

@@ -58,7 +58,6 @@ urlpatterns = [
     path("sync/", csrf_exempt(protected(sync_view))),
     path("async/", csrf_exempt(protected(async_view))),
     path("mixed/", csrf_exempt(protected(mixed_view))),
-    path("unclaimed/", csrf_exempt(idempotent_view(key=lambda request: None, required=False)(async_view))),
     path("failing/", csrf_exempt(protected(failing_view))),
     path("checkout/", csrf_exempt(protected(checkout))),
 ]
