@@ -21,7 +21,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 
-from ..claims.event_loops import shield_coroutines
 from ..conf import current
 from ..core.policy import SAFE_METHODS, IdempotencyPolicy
 from ..core.states import IdempotencyMode
@@ -67,7 +66,6 @@ def to_sync(view: Callable[..., Awaitable[HttpResponseBase]]) -> Callable[..., H
             watch.close()  # Not by "with", which a frozen exception cannot pass.
 
     def wait(*args: Any, **kwargs: Any) -> HttpResponseBase:
-        shield_coroutines()  # There may be no claim yet: Django Ninja authenticates in the event loop first.
         # Without this variable, Django itself refuses queries in the event loop.
         of_thread = connections.all() if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE") else []
         # Anew each time: before asgiref 3.12, it keeps the event loop of another request, which ends under WSGI.

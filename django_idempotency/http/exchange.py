@@ -20,6 +20,7 @@ from django.utils.translation import get_language
 
 from ..claims.claim import Claim, HandlerResult, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, outage_reported, report_outage
+from ..claims.event_loops import keep_loop, release_loop
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions, report_after_commits
 from ..conf import current
@@ -113,6 +114,7 @@ class Exchange:
 
     def __enter__(self) -> Self:
         self._thread = threading.get_ident()
+        keep_loop(self)
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -120,6 +122,7 @@ class Exchange:
             if error is not None:
                 self.abandon(error)
         finally:
+            release_loop(self)
             self._failure = TransactionConflict  # The traceback leads back here, and would keep the request alive.
             self._transactions.give_back()
             stop_keeping(self._request)  # A middleware may log the beginning of what a stranger has sent.

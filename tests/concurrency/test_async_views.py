@@ -62,35 +62,50 @@ def test_a_client_that_hangs_up_stops_no_view(pausing):
         assert (retry.status, retry.replayed, left_by(key)) == (201, True, (HALVES, ["sealed"] * number)), key
 
 
-STOPS_ITS_LOOP = """
-import asyncio, atexit, sys, django
+SERVER = """
+import asyncio, sys, django
 django.setup()
 from django.conf import settings
 from django.db.models.signals import pre_save
+from django_idempotency.claims import event_loops
 from tests.support.asgi import Visit
 
 settings.ALLOWED_HOSTS = ["testserver"]
+event_loops._GRACE = 20  # The machine may be busy.
 loop = asyncio.new_event_loop()
 request = loop.create_task(Visit(sys.argv[1], "k").stay())
-stops = [loop.stop]
-pre_save.connect(lambda **_: stops and loop.call_soon_threadsafe(stops.pop()), weak=False)
-atexit.register(lambda: print(loop.run_until_complete(asyncio.sleep(0, "tidied up"))))
-loop.run_forever()
 """
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(("way", "left"), [("async", ["sealed"]), ("mixed", ["sealed"]), ("unclaimed", [])])
-def test_a_process_ends_although_its_server_has_stopped_the_event_loop_under_a_view(way, left):
-    """As Daphne and Granian do. The thread of the view would wait for ever, and keep its rows locked."""
-    environment = {
-        "DATABASE_URL": url_of_tests(),
-        "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
-        "ROOT_URLCONF": "tests.support.async_urls",
-    }
-    command = [sys.executable, "-c", STOPS_ITS_LOOP, f"/{way}/"]
-    printed = subprocess.check_output(command, env=os.environ | environment, text=True, timeout=30)
-    assert (left_by("k"), printed) == ((HALVES, left), "tidied up\n")
+class TestServerThatStopsItsLoop:
+    """As Daphne and Granian do, before their process ends."""
+
+    def serve(self, way, *lines):
+        """Return what a process prints that begins a request, and then runs these lines."""
+        environment = {
+            "DATABASE_URL": url_of_tests(),
+            "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
+            "ROOT_URLCONF": "tests.support.async_urls",
+        }
+        command = [sys.executable, "-c", "\n".join([SERVER, *lines]), f"/{way}/"]
+        return subprocess.check_output(command, env=os.environ | environment, text=True, timeout=30)
+
+    @pytest.mark.parametrize("way", ["async", "mixed"])
+    def test_a_view_runs_to_its_end(self, way):
+        """Its thread would wait for ever, and keep its rows locked."""
+        printed = self.serve(
+            way,
+            "stops = [loop.stop]",
+            "pre_save.connect(lambda **_: stops and loop.call_soon_threadsafe(stops.pop()), weak=False)",
+            "request.add_done_callback(lambda _: print(request.result().status))",
+            "loop.run_forever()",
+        )
+        assert (printed, left_by("k")) == ("201\n", (HALVES, ["sealed"]))
+
+    def test_the_loop_stays_stopped_if_no_view_runs(self):
+        printed = self.serve("async", "print(loop.run_until_complete(request).status)", "loop.call_soon(print, 'late')")
+        assert printed == "201\n"
 
 
 @pytest.mark.full
