@@ -6,16 +6,23 @@ This needs private names, because neither asgiref nor Python has a public switch
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
+import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from asgiref.sync import SyncToAsync
 
+from ..core.processes import per_process
+
 _GRACE = 1.0
 """Seconds for the middleware of the last requests, which may save a session, or wait in a thread too."""
 
-_needed: dict[object, asyncio.AbstractEventLoop] = {}
-"""The event loop of each request that is in a protected view."""
+_PAUSE = 0.01
+
+_needed: Callable[[], dict[object, tuple[int, asyncio.AbstractEventLoop]]] = per_process(dict)
+"""The thread and the event loop of each request that is in a protected view."""
 
 
 def shield_coroutines() -> None:
@@ -31,23 +38,38 @@ def keep_loop(request: object) -> None:
     ever, with its transaction open.
     """
     if loop := getattr(SyncToAsync.threadlocal, "main_event_loop", None):
-        _needed[request] = loop
+        _needed()[request] = threading.get_ident(), loop
 
 
 def release_loop(request: object) -> None:
-    _needed.pop(request, None)
+    _needed().pop(request, None)
 
 
 def _resume_stopped_loops() -> None:
-    running = _needed.copy()
-    for loop in set(running.values()):
-        if not loop.is_running() and not loop.is_closed():
-            loop.run_until_complete(_wait_for([request for request in running if running[request] is loop]))
+    running = _needed().copy()
+    stranded = {request: (thread, loop) for request, (thread, loop) in running.items() if _is_stopped(loop)}
+    while any(request in _needed() for request in stranded):
+        for request, (thread, loop) in stranded.items():
+            if request in _needed() and _waits_for_loop(thread):  # Not earlier: its other tasks go on too.
+                loop.run_until_complete(_wait_for(request))
+        time.sleep(_PAUSE)
 
 
-async def _wait_for(requests: list[object]) -> None:
-    while any(request in _needed for request in requests):  # noqa: ASYNC110 - Other threads end them.
-        await asyncio.sleep(0.01)
+def _is_stopped(loop: asyncio.AbstractEventLoop) -> bool:
+    return not loop.is_running() and not loop.is_closed()
+
+
+def _waits_for_loop(thread: int) -> bool:
+    """Return ``True`` if the thread is idle in ``async_to_sync()``, ``False`` otherwise."""
+    frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented
+    return bool(
+        frame and frame.f_back and (frame.f_back.f_code.co_name, frame.f_code.co_name) == ("run_until_future", "wait")
+    )
+
+
+async def _wait_for(request: object) -> None:
+    while request in _needed():  # noqa: ASYNC110 - Another thread ends it.
+        await asyncio.sleep(_PAUSE)
     if others := asyncio.all_tasks() - {asyncio.current_task()}:
         await asyncio.wait(others, timeout=_GRACE)
 

@@ -63,7 +63,7 @@ def test_a_client_that_hangs_up_stops_no_view(pausing):
 
 
 SERVER = """
-import asyncio, sys, django
+import asyncio, sys, threading, django
 django.setup()
 from django.conf import settings
 from django.db.models.signals import pre_save
@@ -103,9 +103,17 @@ class TestServerThatStopsItsLoop:
         )
         assert (printed, left_by("k")) == ("201\n", (HALVES, ["sealed"]))
 
-    def test_the_loop_stays_stopped_if_no_view_runs(self):
-        printed = self.serve("async", "print(loop.run_until_complete(request).status)", "loop.call_soon(print, 'late')")
-        assert printed == "201\n"
+    def test_the_loop_stays_stopped_for_a_view_that_does_not_need_it(self):
+        printed = self.serve(
+            "sync",
+            "ending, stops = threading.Event(), [loop.stop]",
+            "threading._register_atexit(ending.set)",
+            "def stop(**_): stops and loop.call_soon_threadsafe(stops.pop()) and ending.wait()",
+            "pre_save.connect(stop)",
+            "loop.run_forever()",
+            "loop.call_soon(print, 'An abandoned task goes on.')",
+        )
+        assert (printed, left_by("k")) == ("", (HALVES, ["sealed"]))
 
 
 @pytest.mark.full
