@@ -14,6 +14,7 @@ from django.core.exceptions import SuspiciousOperation
 from django.core.files.uploadhandler import FileUploadHandler, SkipFile
 from django.http import QueryDict
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
+from django.utils.encoding import force_bytes
 
 from .core.fingerprint import FORM, MULTIPART, looks_like_json
 from .core.keys import parse_key
@@ -109,7 +110,9 @@ def _read_multipart(request: Any, wanted: str) -> Any:
     # A middleware may have replaced the method after Django has parsed the form, or added a field to an unparsed one.
     if request.method == "POST" or wanted in (vars(request).get("_post") or ()):
         return request.POST
-    stream = io.BytesIO(request.body) if hasattr(request, "_body") else request  # as Django chooses for a POST
+    # It may also have kept the body. If that is too large, some keep an empty one, and leave the stream unread.
+    kept = getattr(request, "_body", None)
+    stream = io.BytesIO(force_bytes(kept)) if kept else request
     try:
         # Not in the client's charset, as above. Without a handler, Django would read the whole body into memory.
         return MultiPartParser(request.META, stream, [_SkippingHandler()]).parse()[0]

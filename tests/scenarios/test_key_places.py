@@ -254,6 +254,16 @@ def keeps_the_body(get_response):
     return middleware
 
 
+def keeps_no_body(get_response):
+    """As some do if the body is too large for their log. The stream is unread."""
+
+    def middleware(request):
+        request._body = b""
+        return get_response(request)
+
+    return middleware
+
+
 def takes_the_method_from_the_form(get_response):
     def middleware(request):
         request.method = request.POST["_method"]
@@ -265,7 +275,12 @@ def takes_the_method_from_the_form(get_response):
 @pytest.mark.wide
 @pytest.mark.parametrize(
     ("middleware", "method"),
-    [("adds_a_field", "PATCH"), ("keeps_the_body", "PATCH"), ("takes_the_method_from_the_form", "POST")],
+    [
+        ("adds_a_field", "PATCH"),
+        ("keeps_the_body", "PATCH"),
+        ("keeps_no_body", "PATCH"),
+        ("takes_the_method_from_the_form", "POST"),
+    ],
 )
 def test_a_middleware_does_not_hide_the_key_of_a_multipart_form(site, settings, middleware, method):
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.{middleware}"]
