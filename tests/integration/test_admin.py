@@ -20,6 +20,7 @@ from tests.support.records import claim as record, rows_read, seal_many, stale
 from tests.support.tables import each
 
 LIST = "/admin/django_idempotency/idempotencykey/"
+FINGERPRINT = bytes(range(32))  # A few digits would turn up by chance, in the random ids on a page.
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
@@ -28,6 +29,7 @@ def sealed(**changes):
     now = timezone.now()
     values = {
         "state": "sealed",
+        "fingerprint": FINGERPRINT,
         "lease_expires_at": None,
         "sealed_at": now,
         "expires_at": now + timedelta(hours=20),
@@ -154,14 +156,14 @@ class TestDetail:
         page = viewer.get(detail(key)).content.decode()
         for shown in ("the-clients-key", "201", "21 bytes", "Content-Type, X-Secret"):
             assert shown in page
-        assert not any(secret in page for secret in ("DE-secret", "opened-by-nobody", "0102"))
+        assert not any(secret in page for secret in ("DE-secret", "opened-by-nobody", FINGERPRINT.hex()))
 
     def test_the_body_is_for_those_who_may_read_it(self, viewer):
         key = sealed()
         User.objects.get().user_permissions.add(Permission.objects.get(codename="view_body_idempotencykey"))
         page = viewer.get(detail(key)).content.decode()
         assert "{&quot;iban&quot;: &quot;DE-secret&quot;}" in page
-        assert "0102" in page, "the fingerprint, by which a short secret in the request can be guessed"
+        assert FINGERPRINT.hex() in page, "the fingerprint, by which a short secret in the request can be guessed"
         packed = sealed(response_body=b"\xff\x00")
         assert "2 bytes" in viewer.get(detail(packed)).content.decode()
 
