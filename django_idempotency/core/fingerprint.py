@@ -60,10 +60,8 @@ class FingerprintRules:
         for path in (*self.include, *self.exclude):
             if not all(path.split(".")):
                 raise ValueError(f"FingerprintRules: {path!r} is not a path of names joined by single dots.")
-            if "*" in path.split(".") or "[]." in path or "[*]" in path:  # It would find no field, and compare nothing.
-                raise ValueError(
-                    f"FingerprintRules: write {path!r} without a wildcard: a path applies to each element."
-                )
+            if "[]." in path:
+                raise ValueError(f"FingerprintRules: write {path!r} without brackets: a path applies to each element.")
         for header in self.headers:
             if not is_header_name(header):
                 raise ValueError(f"FingerprintRules: {header!r} is not the name of a header.")
@@ -128,6 +126,11 @@ def _names(field_name: str, value: object) -> tuple[str, ...]:
     for name in names:
         if not isinstance(name, str):
             raise TypeError(f"FingerprintRules: {field_name} must hold names, not {name!r}.")
+        if "*" in name:  # It would find no field, and compare nothing.
+            raise ValueError(
+                f"FingerprintRules: write {name!r} without a wildcard. Name each field or header in full; in a list, a "
+                "path applies to each element."
+            )
     return names
 
 
