@@ -28,6 +28,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile, UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
+from django.core.handlers.asgi import ASGIRequest
 from django.core.handlers.wsgi import LimitedStream
 from django.db.models import Model
 from django.http import HttpRequest, UnreadablePostError
@@ -357,10 +358,21 @@ def _is_cut_off(request: Any) -> bool:
 
 
 def _ends_early(request: HttpRequest, stream: Any) -> bool:
-    """Read on in a consumed stream. Return ``True`` if it ends before the body is complete, ``False`` otherwise."""
+    """Return ``True`` if the stream ends before the body is complete, ``False`` otherwise. This may read on in it."""
+    if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
+        return not stream.closed and _measure(stream) < _find_least_length(request, stream)
     # Not to its end: an upload handler may have refused the rest, which can be huge.
     has_ended = _is_short_so_far(request, stream) and len(request.read(_MOST_BUFFERED)) < _MOST_BUFFERED
     return has_ended and _is_short_so_far(request, stream)
+
+
+def _measure(file: Any) -> int:
+    """Return the size of a file, and keep the position in it."""
+    place = file.tell()
+    file.seek(0, io.SEEK_END)
+    size: int = file.tell()
+    file.seek(place)
+    return size
 
 
 def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
@@ -388,9 +400,8 @@ def _is_json(content_type: str) -> bool:
 
 
 def _read_file(request: HttpRequest, file: Any) -> Body:
-    file.seek(0, io.SEEK_END)
-    size = file.tell()
     file.seek(0)
+    size = _measure(file)
     if not size and _has_unread_chunks(request):
         # Django would read an empty body, so all such requests would look the same.
         raise MalformedBody("it was sent in chunks, of which this server reads nothing; send a Content-Length")

@@ -62,6 +62,14 @@ def test_a_client_that_hangs_up_stops_no_view(pausing):
         assert (retry.status, retry.replayed, left_by(key)) == (201, True, (HALVES, ["sealed"] * number)), key
 
 
+@pytest.mark.wide
+def test_a_body_that_the_server_has_ended_early_is_refused():
+    """Granian does so if a client resets its stream of HTTP/2. The complete retry would be another request."""
+    part = asyncio.run(Visit("/sync/", "k", (b"content-length", b"3")).stay())
+    assert (part.status, b"malformed-body" in part.body, left_by("k")) == (400, True, (0, []))
+    assert asyncio.run(Visit("/sync/", "k", (b"content-length", b"2")).stay()).status == 201
+
+
 SERVER = """
 import asyncio, sys, threading, django
 django.setup()

@@ -11,16 +11,17 @@ from django.core.handlers.asgi import ASGIHandler
 class Visit:
     """A POST whose client may hang up.
 
+    :param headers: further ones. The body is ``{}`` whatever they say.
     :ivar status: that of the response, or None if none was sent.
     """
 
-    def __init__(self, path: str, key: str) -> None:
+    def __init__(self, path: str, key: str, *headers: tuple[bytes, bytes]) -> None:
         self._scope = {
             "type": "http",
             "method": "POST",
             "path": path,
             "query_string": b"",
-            "headers": [(b"host", b"testserver"), (b"idempotency-key", key.encode())],
+            "headers": [(b"host", b"testserver"), (b"idempotency-key", key.encode()), *headers],
         }
         self._left = asyncio.Event()
         self._arrived = False
