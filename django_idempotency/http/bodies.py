@@ -360,7 +360,7 @@ def _is_cut_off(request: Any) -> bool:
 def _ends_early(request: HttpRequest, stream: Any) -> bool:
     """Return ``True`` if the stream ends before the body is complete, ``False`` otherwise. This may read on in it."""
     if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
-        return not stream.closed and _measure(stream) < _find_least_length(request, stream)
+        return _measure(stream) < _find_least_length(request, stream)
     # Not to its end: an upload handler may have refused the rest, which can be huge.
     has_ended = _is_short_so_far(request, stream) and len(request.read(_MOST_BUFFERED)) < _MOST_BUFFERED
     return has_ended and _is_short_so_far(request, stream)
