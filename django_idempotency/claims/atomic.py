@@ -240,10 +240,10 @@ class TransactionalClaim(Claim):
         is_undone_success = self._was_broken and result.status < 400
         if result.exception is None and (is_undone_success or self.transactions.any_is_broken()):
             logger.error(
-                "%s: the view returned %d, and its transaction can only roll back. If the view has caught a database "
-                "error, put that statement into an atomic() block of its own, and catch the error around the block.",
+                "%s: the protected code has returned, and its transaction can only roll back. If it has caught a "
+                "database error, put that statement into an atomic() block of its own, and catch the error around the "
+                "block.",
                 self.row.id,
-                result.status,
             )
             raise BrokenTransaction
 
