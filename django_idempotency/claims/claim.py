@@ -132,6 +132,11 @@ class Claim:
         """Take over a claim whose lease has expired. Return ``False`` if somebody else was faster."""
         return self.store.take_over(record, self.row)
 
+    @property
+    def least_steps(self) -> int:
+        """How many steps the record must have. Only an operation has any."""
+        return 0
+
     def begin(self) -> None:
         """Prepare the transaction of the effect, after the key is claimed and before the handler runs."""
 
@@ -300,7 +305,10 @@ class Claim:
             coverage.make_in_emergency(self.store.alias, self.policy.retention, has_caller=has_caller)
             sealing = self._try_seal(response, durable)
         if sealing is Sealing.LOST:
-            logger.warning("%s was taken over while this attempt ran; its writes are rolled back.", self.row.id)
+            logger.warning(
+                "%s was taken over, or the database has lost a commit; the writes of this attempt are rolled back.",
+                self.row.id,
+            )
             self.ended = RequestOutcome.FENCED
             raise LeaseLost
         if sealing is not Sealing.SEALED:
@@ -315,6 +323,7 @@ class Claim:
             retention=self.policy.retention.total_seconds(),
             lease=self.row.lease,
             durable=durable,
+            least_steps=self.least_steps,
         )
 
     def log_sealed(self, response: RecordedResponse) -> None:

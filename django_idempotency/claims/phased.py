@@ -71,6 +71,12 @@ class PhasedClaim(CommittedClaim):
         self.progress = now.progress if now else None
         return True
 
+    @property
+    def least_steps(self) -> int:
+        # After a failover, the database may lack a phase that has committed. To write on would record it as done,
+        # although its effect is gone. The record of a call may be lost: its effect is not, so it is written again.
+        return self.progress.steps_to_last_phase if self.progress else 0
+
     def begin(self) -> None:
         self._driver = connections[self.store.alias].connection
         self.start_renewal()
@@ -78,14 +84,19 @@ class PhasedClaim(CommittedClaim):
     def advance(self, progress: Progress, *, stale_after: float, durable: bool) -> None:
         """Record the progress of the operation, in the open transaction if there is one.
 
-        :raises LeaseLost: another attempt owns the key now. An open transaction must be rolled back.
+        :raises LeaseLost: another attempt owns the key now, or the database has lost a phase. An open transaction must
+            be rolled back.
         """
         # The connection may have broken during a long call, and the answer of the other system must not be lost.
         advanced = repeat_if_broken(
             connections[self.store.alias], lambda: self._try_advance(progress, stale_after, durable)
         )
         if not advanced:
-            logger.warning("%s was taken over; this attempt at %s stops.", self.row.id, progress.operation)
+            logger.warning(
+                "%s was taken over, or the database has lost a commit; this attempt at %s stops.",
+                self.row.id,
+                progress.operation,
+            )
             self.ended = RequestOutcome.FENCED
             raise LeaseLost
         if self._renewal is not None:
@@ -99,6 +110,7 @@ class PhasedClaim(CommittedClaim):
             lease=self.row.lease,
             stale_after=stale_after,
             durable=durable,
+            least_steps=self.least_steps,
         )
 
     def abandon(self, error: BaseException | None = None) -> None:

@@ -65,6 +65,11 @@ class Progress:
         return next((step for step in self.steps if not step.done), None)
 
     @property
+    def steps_to_last_phase(self) -> int:
+        """How many steps there are up to and including the last phase."""
+        return max((number for number, step in enumerate(self.steps, 1) if step.kind is StepKind.PHASE), default=0)
+
+    @property
     def compensating(self) -> bool:
         """Whether a reversal has begun. Every later run continues it."""
         return any(step.compensating for step in self.steps)

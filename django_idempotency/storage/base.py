@@ -87,11 +87,20 @@ class Store(Protocol):
         ...
 
     def seal(
-        self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        response: RecordedResponse,
+        *,
+        retention: float,
+        lease: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> Sealing:
         """Record the outcome.
 
         :param durable: whether COMMIT follows. It then survives a crash of the server, and must come within ``lease``.
+        :param least_steps: if the record has fewer steps, the owner counts as having lost its lease.
         """
         ...
 
@@ -110,12 +119,22 @@ class Store(Protocol):
         ...
 
     def advance(
-        self, id: UUID, owner_token: UUID, progress: Progress, *, lease: float, stale_after: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        progress: Progress,
+        *,
+        lease: float,
+        stale_after: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> bool:
         """Record the progress of an operation, and renew the lease.
 
         The claim becomes stale ``stale_after`` the end of its lease. If it was held, the reason stays until the
         operation reaches its next recovery point.
+
+        :param least_steps: as for ``seal``.
         """
         ...
 

@@ -96,16 +96,42 @@ class MariaDBStore(PortableStore):
         return self._unless_taken(claim.max_wait, lambda: take_over(record, claim), False)
 
     def seal(
-        self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        response: RecordedResponse,
+        *,
+        retention: float,
+        lease: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> Sealing:
         with connections[self.alias].execute_wrapper(give_way_to_backups):
-            return super().seal(id, owner_token, response, retention=retention, lease=lease, durable=durable)
+            return super().seal(
+                id, owner_token, response, retention=retention, lease=lease, durable=durable, least_steps=least_steps
+            )
 
     def advance(
-        self, id: UUID, owner_token: UUID, progress: Progress, *, lease: float, stale_after: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        progress: Progress,
+        *,
+        lease: float,
+        stale_after: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> bool:
         with connections[self.alias].execute_wrapper(give_way_to_backups):
-            return super().advance(id, owner_token, progress, lease=lease, stale_after=stale_after, durable=durable)
+            return super().advance(
+                id,
+                owner_token,
+                progress,
+                lease=lease,
+                stale_after=stale_after,
+                durable=durable,
+                least_steps=least_steps,
+            )
 
     def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
         take = super()._take

@@ -112,11 +112,19 @@ class PortableStore:
         return taken == 1
 
     def seal(
-        self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        response: RecordedResponse,
+        *,
+        retention: float,
+        lease: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> Sealing:
         now = self._now()
         try:
-            sealed = self._owned(id, owner_token).update(
+            sealed = self._owned(id, owner_token, least_steps).update(
                 state=State.SEALED.value,
                 lease_expires_at=None,
                 sealed_at=now,
@@ -138,10 +146,18 @@ class PortableStore:
         return self._delete(self._owned(id, owner_token).filter(steps__isnull=True))
 
     def advance(
-        self, id: UUID, owner_token: UUID, progress: Progress, *, lease: float, stale_after: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        progress: Progress,
+        *,
+        lease: float,
+        stale_after: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> bool:
         stands_still = Q(recovery_point=progress.recovery_point)
-        advanced = self._owned(id, owner_token).update(
+        advanced = self._owned(id, owner_token, least_steps).update(
             # These come before the recovery point: MariaDB assigns from left to right, and would compare the new one.
             held_reason=Case(When(stands_still, then="held_reason")),
             held_at=Case(When(stands_still, then="held_at")),
@@ -210,8 +226,9 @@ class PortableStore:
         present = Q(state=State.IN_FLIGHT.value) | Q(expires_at__gt=now)
         return _found(self._keys.filter(present, id=id), now)
 
-    def _owned(self, id: UUID, owner_token: UUID) -> models.QuerySet[IdempotencyKey]:
-        return self._keys.filter(id=id, state=State.IN_FLIGHT.value, owner_token=owner_token)
+    def _owned(self, id: UUID, owner_token: UUID, least_steps: int = 0) -> models.QuerySet[IdempotencyKey]:
+        owned = self._keys.filter(id=id, state=State.IN_FLIGHT.value, owner_token=owner_token)
+        return owned.filter(**{f"steps__{least_steps - 1}__isnull": False}) if least_steps else owned
 
     def _as_seen(self, seen: ClaimVersion) -> models.QuerySet[IdempotencyKey]:
         expired = Q(lease_expires_at=seen.lease_expires_at) & Q(lease_expires_at__lte=self._now())

@@ -35,7 +35,7 @@ from .round_trips import (
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
-_ADVANCE = "SELECT idempotency_advance_v1(%s, %s, %s, %s::jsonb, %s::jsonb, %s, %s, %s, %s)"
+_ADVANCE = "SELECT idempotency_advance_v1(%s, %s, %s, %s::jsonb, %s::jsonb, %s, %s, %s, %s, %s)"
 _HOLD = """
 UPDATE idempotency_key_in_flight SET
     held_reason = %s,
@@ -181,9 +181,17 @@ class PostgresStore:
         return bool(self._value(_TAKE_OVER, arguments))
 
     def seal(
-        self, id: UUID, owner_token: UUID, response: RecordedResponse, *, retention: float, lease: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        response: RecordedResponse,
+        *,
+        retention: float,
+        lease: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> Sealing:
-        statement = _seal_statement(retention, durable, lease)
+        statement = _seal_statement(retention, durable, lease, least_steps)
         try:
             return Sealing(self._value(statement, _seal_arguments(id, owner_token, response)))
         except BaseException as error:  # noqa: BLE001 - raised again
@@ -211,7 +219,15 @@ class PostgresStore:
         return self._changed(_RELEASE, (id, owner_token)) == 1
 
     def advance(
-        self, id: UUID, owner_token: UUID, progress: Progress, *, lease: float, stale_after: float, durable: bool
+        self,
+        id: UUID,
+        owner_token: UUID,
+        progress: Progress,
+        *,
+        lease: float,
+        stale_after: float,
+        durable: bool,
+        least_steps: int = 0,
     ) -> bool:
         arguments = (
             id,
@@ -223,6 +239,7 @@ class PostgresStore:
             lease,
             stale_after,
             durable,
+            least_steps,
         )
         connection = connections[self.alias]
         if not connection.get_autocommit():
@@ -316,14 +333,14 @@ def _seal_arguments(id: UUID, owner_token: UUID, response: RecordedResponse) -> 
 
 
 @lru_cache
-def _seal_statement(retention: float, durable: bool, lease: float, *more: str) -> str:
-    terms = ", ".join((f"{retention}", f"{durable}", f"{lease}", *more))
+def _seal_statement(retention: float, durable: bool, lease: float, least_steps: int, *more: str) -> str:
+    terms = ", ".join((f"{retention}", f"{durable}", f"{lease}", f"{least_steps}", *more))
     return f"SELECT idempotency_seal_v1(%s, %s, %s::smallint, %s::jsonb, %s, {terms})"
 
 
 @lru_cache
 def _seal_and_commit_statement(retention: float, lease: float) -> str:
-    seal = _seal_statement(retention, True, lease, "true")
+    seal = _seal_statement(retention, True, lease, 0, "true")
     return f"SAVEPOINT {_BEFORE_SEAL}; {seal}; COMMIT"
 
 

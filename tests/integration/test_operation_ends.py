@@ -595,6 +595,44 @@ def test_a_fault_after_a_take_over_is_told_as_such_and_holds_nothing(workshop, r
     assert workshop.row().held_reason is None
 
 
+@pytest.mark.parametrize("moment", ["in the call", "before the end"])
+def test_a_phase_that_a_failover_has_lost_runs_again(workshop, moment):
+    """The worker survives, and behind a pooler so does its connection. It must not record the phase as done."""
+    failovers = [moment]
+
+    def pay(op):
+        def at(here):
+            if here in failovers:
+                failovers.clear()
+                restore()
+
+        op.phase("first", partial(workshop.effect, "first"))
+        restore = workshop.back_up()
+        op.phase("debit", partial(workshop.effect, "debit"))
+        op.call("send", workshop.send("send", lambda: at("in the call")))
+        at("before the end")
+        return op.finish(partial(workshop.effect, "end"))
+
+    called = workshop.declare(pay, downstream_takes_keys=True)
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
+    assert workshop.effects == ["first"]
+    workshop.run(called)
+    assert (workshop.effects, len(set(workshop.sent))) == (["debit", "end", "first"], 1)
+
+
+def test_a_call_that_a_failover_has_lost_is_recorded_again(workshop):
+    """Its effect is not lost, and this system would act on a second one too."""
+
+    def pay(op):
+        op.phase("debit", partial(workshop.effect, "debit"))
+        op.call("send", workshop.send("send", workshop.back_up()))
+        return op.finish(partial(workshop.effect, "end"))
+
+    workshop.run(workshop.declare(pay))
+    assert (workshop.effects, len(workshop.sent)) == (["debit", "end"], 1)
+
+
 def test_a_client_that_retries_in_vain_leaves_time_for_a_sweeper(workshop):
     """Only a sweeper tells a person of a charge that cannot be booked."""
 

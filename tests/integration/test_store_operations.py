@@ -107,6 +107,16 @@ def test_only_the_owner_can_advance(keys, rival):
 
 
 @on_both_stores
+def test_the_owner_cannot_write_if_the_record_lacks_a_step(keys):
+    claim = keys.own(new_claim(mode=IdempotencyMode.PHASED))
+    for number, steps in enumerate([(RESERVED,), (RESERVED, STARTED)]):
+        assert advance(keys, claim, *steps, least_steps=number + 1) is False
+        assert keys.seal(claim, least_steps=number + 1) is Sealing.LOST
+        assert advance(keys, claim, *steps, least_steps=number) is True
+    assert keys.seal(claim, least_steps=2) is Sealing.SEALED
+
+
+@on_both_stores
 def test_what_an_operation_has_begun_for_stays_what_was_asked_for(keys, rival):
     claim = begun(keys, RESERVED, lease=0.0)
     assert rival.take_over(claim, rival_of(claim, fingerprint=b"other"))

@@ -76,6 +76,7 @@ class Keys:
         token: UUID | None = None,
         retention: float = 3600.0,
         durable: bool = False,
+        least_steps: int = 0,
     ) -> Sealing:
         with self.atomic():
             return self.store.seal(
@@ -85,6 +86,7 @@ class Keys:
                 retention=retention,
                 lease=claim.lease,
                 durable=durable,
+                least_steps=least_steps,
             )
 
     def sealed(self, claim: ClaimRow, response: RecordedResponse = CREATED, **how: Any) -> ClaimRow:
@@ -117,10 +119,17 @@ class Keys:
         lease: float = 30.0,
         stale_after: float = 20.0,
         durable: bool = True,
+        least_steps: int = 0,
     ) -> bool:
         owner_token = token or claim.owner_token
         return self.store.advance(
-            claim.id, owner_token, progress, lease=lease, stale_after=stale_after, durable=durable
+            claim.id,
+            owner_token,
+            progress,
+            lease=lease,
+            stale_after=stale_after,
+            durable=durable,
+            least_steps=least_steps,
         )
 
     def release(self, claim: ClaimRow, *, token: UUID | None = None) -> bool:

@@ -99,6 +99,18 @@ class Workshop:
     def change(self, **columns: Any) -> None:
         assert IdempotencyKey.objects.using(self.alias).filter(state="in_flight").update(**columns)
 
+    def back_up(self) -> Callable[[], None]:
+        """Return a function that undoes all later commits, as a failover does to a standby that lacks them."""
+        (columns,), effects = IdempotencyKey.objects.using(self.alias).filter(state="in_flight").values(), self.effects
+
+        def restore() -> None:
+            self.change(steps=columns["steps"], recovery_point=columns["recovery_point"])
+            self._ask("DELETE FROM effect")
+            for memo in effects:
+                self.effect(memo)
+
+        return restore
+
     def sweep(self, limit: int = 100) -> list[SweptClaim]:
         return list(sweeping.sweep(self.alias, limit=limit))
 

@@ -9,7 +9,8 @@ CREATE OR REPLACE FUNCTION idempotency_advance_v1(
     p_recovery_point text,
     p_lease double precision,  -- seconds
     p_stale_after double precision,  -- seconds from the end of the lease until a sweeper may take over
-    p_durable boolean  -- COMMIT follows, and then a call to another system relies on it
+    p_durable boolean,  -- COMMIT follows, and then a call to another system relies on it
+    p_least_steps integer  -- with fewer, the database has lost a phase that the owner has committed
 ) RETURNS boolean LANGUAGE plpgsql
 SET enable_seqscan = off
 SET jit = off
@@ -34,7 +35,7 @@ BEGIN
         sweep_after = NULL,
         stale_after = p_stale_after,
         lease_expires_at = clock_timestamp() + make_interval(secs => p_lease)
-    WHERE k.id = p_id AND k.owner_token = p_token;
+    WHERE k.id = p_id AND k.owner_token = p_token AND coalesce(jsonb_array_length(k.steps), 0) >= p_least_steps;
     RETURN FOUND;
 EXCEPTION WHEN serialization_failure THEN
     IF current_setting('transaction_isolation') = 'serializable' THEN

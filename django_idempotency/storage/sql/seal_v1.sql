@@ -9,6 +9,7 @@ CREATE OR REPLACE FUNCTION idempotency_seal_v1(
     p_retention double precision,  -- seconds
     p_durable boolean,  -- COMMIT follows, and then the client gets its answer
     p_lease double precision,  -- seconds
+    p_least_steps integer,  -- with fewer, the database has lost a phase that the owner has committed
     p_commits boolean DEFAULT false  -- COMMIT follows in the same message: raise if it must not run
 ) RETURNS text LANGUAGE plpgsql
 SET enable_seqscan = off
@@ -46,7 +47,8 @@ BEGIN
             held_reason = NULL,
             held_at = NULL,
             sweep_after = NULL
-        WHERE k.id = p_id AND k.state = 'in_flight' AND k.owner_token = p_token;
+        WHERE k.id = p_id AND k.state = 'in_flight' AND coalesce(jsonb_array_length(k.steps), 0) >= p_least_steps
+            AND k.owner_token = p_token;
         sealing := CASE WHEN FOUND THEN 'sealed' ELSE 'lost' END;
     EXCEPTION
         WHEN check_violation THEN
