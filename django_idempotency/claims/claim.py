@@ -291,7 +291,7 @@ class Claim:
     def seal(self, response: RecordedResponse, *, durable: bool) -> None:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.
 
-        :raises LeaseLost: another attempt owns the key now.
+        :raises LeaseLost: another attempt owns the key now, or the database has lost a commit.
         :raises StoreUnavailable: no partition takes the record.
         """
         hit_failpoint("before_seal")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -12,7 +13,7 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, is_failure
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
-from ..core.progress import Progress
+from ..core.progress import Progress, StepKind
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
@@ -73,8 +74,8 @@ class PhasedClaim(CommittedClaim):
 
     @property
     def least_steps(self) -> int:
-        # After a failover, the database may lack a phase that has committed. To write on would record it as done,
-        # although its effect is gone. The record of a call may be lost: its effect is not, so it is written again.
+        # After a failover, the database may lack a phase that has committed. The next write would record it as done,
+        # although its effect is gone. A call keeps its effect, so the next write may record it again.
         return self.progress.steps_to_last_phase if self.progress else 0
 
     def begin(self) -> None:
@@ -112,6 +113,21 @@ class PhasedClaim(CommittedClaim):
             durable=durable,
             least_steps=self.least_steps,
         )
+
+    def refuse_lost_phases(self, error: Exception, *, stale_after: float) -> None:
+        """Find out whether a write has failed because the database has lost phases. Call this outside a transaction.
+
+        :raises NeedsReview: it has. The record gets the calls that followed, so that no other run sends them again.
+        """
+        if self.ended is not RequestOutcome.FENCED or self.progress is None or not (record := self.look_up(error)):
+            return
+        recorded = len(record.progress.steps) if record.progress else 0
+        lost = [step for step in self.progress.steps[recorded:] if step.kind is StepKind.PHASE]
+        if lost:
+            steps = tuple(step for step in self.progress.steps if step not in lost)
+            self.progress = replace(self.progress, steps=steps)
+            self.advance(self.progress, stale_after=stale_after, durable=self._is_committed())
+            raise NeedsReview(f"the database has lost the phase {lost[0].name!r}, perhaps in a failover") from error
 
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)

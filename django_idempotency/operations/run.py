@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import Any
 
 from ..claims.phased import PhasedClaim
 from ..core.arguments import find_misfit
+from ..core.contexts import contextmanager
 from ..core.documents import as_document
 from ..core.errors import NeedsReview
 from ..core.operations import Definition
@@ -45,7 +46,8 @@ def run(
     given = deepcopy(dict(progress.parameters))
     is_resumed = claim.progress is not None
     try:
-        answer = function(op, **given)
+        with _lost_phases_refused(claim, definition):
+            answer = function(op, **given)
     except TypeError as error:
         # Not before the call: a decorator may take or add an argument, which the signature does not show.
         if is_resumed and (misfit := find_misfit(function, op, **given)):
@@ -61,3 +63,12 @@ def run(
     if claim.sealed is None or not isinstance(answer, Answer):
         raise MisusedOperation(f"The operation {definition.name!r} must return op.finish(...).")
     return answer
+
+
+@contextmanager
+def _lost_phases_refused(claim: PhasedClaim, definition: Definition) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # not only LeaseLost, which the operation may have caught
+        claim.refuse_lost_phases(error, stale_after=definition.stale_after.total_seconds())
+        raise

@@ -82,7 +82,7 @@ class Op:
 
         :returns: the result as it is stored. Later runs return it without calling ``fn``.
         :raises NotStorable: the result is not JSON. Nothing is committed.
-        :raises LeaseLost: another attempt owns the key. Nothing is committed.
+        :raises LeaseLost: another attempt owns the key, or the database has lost a phase. Nothing is committed.
         """
         return self._end(self._begin(name, StepKind.PHASE) or self._commit_phase(name, fn))
 

@@ -12,6 +12,7 @@ from django.db import DatabaseError, IntegrityError, OperationalError, connectio
 from django_idempotency import BodyCodec
 from django_idempotency.claims.claim import HandlerResult, current_claim
 from django_idempotency.core.errors import (
+    Held,
     InProgress,
     LeaseLost,
     OutcomeUnknown,
@@ -595,30 +596,31 @@ def test_a_fault_after_a_take_over_is_told_as_such_and_holds_nothing(workshop, r
     assert workshop.row().held_reason is None
 
 
-@pytest.mark.parametrize("moment", ["in the call", "before the end"])
-def test_a_phase_that_a_failover_has_lost_runs_again(workshop, moment):
-    """The worker survives, and behind a pooler so does its connection. It must not record the phase as done."""
-    failovers = [moment]
+def pay_across_a_failover(workshop, moment):
+    """The standby has only the claim. The worker survives, and behind a pooler so does its connection."""
 
     def pay(op):
-        def at(here):
-            if here in failovers:
-                failovers.clear()
-                restore()
-
-        op.phase("first", partial(workshop.effect, "first"))
-        restore = workshop.back_up()
+        failovers = {} if workshop.sent else {moment: workshop.back_up()}
         op.phase("debit", partial(workshop.effect, "debit"))
-        op.call("send", workshop.send("send", lambda: at("in the call")))
-        at("before the end")
+        op.call("send", workshop.send("send", failovers.get("in the call")))
+        failovers.get("before the end", bool)()
         return op.finish(partial(workshop.effect, "end"))
 
-    called = workshop.declare(pay, downstream_takes_keys=True)
+    return workshop.declare(pay)
+
+
+@pytest.mark.parametrize("moment", ["in the call", "before the end"])
+def test_a_phase_that_a_failover_has_lost_needs_review(workshop, moment):
+    called = pay_across_a_failover(workshop, moment)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
-    assert workshop.effects == ["first"]
-    workshop.run(called)
-    assert (workshop.effects, len(set(workshop.sent))) == (["debit", "end", "first"], 1)
+    assert workshop.row().held_reason == "the database has lost the phase 'debit', perhaps in a failover"
+    assert [step.name for step in workshop.record(called).progress.steps] == ["send"]
+    workshop.lapse()
+    assert workshop.sweep() == []
+    with pytest.raises(Held):
+        workshop.run(called)
+    assert (workshop.effects, len(workshop.sent)) == ([], 1)
 
 
 def test_a_call_that_a_failover_has_lost_is_recorded_again(workshop):
