@@ -97,6 +97,19 @@ def test_migrate_makes_what_is_missing_also_where_no_migration_is(lab, settings)
     assert intervals(lab) == before
 
 
+@pytest.mark.wide
+def test_migrate_makes_them_although_the_engine_lists_no_partitioned_table(lab, monkeypatch):
+    """That of django-pgschemas does not."""
+    introspection, before = connections[lab.aliases[0]].introspection, intervals(lab)
+    list_all = introspection.get_table_list
+    monkeypatch.setattr(
+        introspection, "get_table_list", lambda cursor: [t for t in list_all(cursor) if t.name != "idempotency_key"]
+    )
+    drop_partitions(lab, -1)
+    coverage.make_after_migrate(using=lab.aliases[0])
+    assert intervals(lab) == before
+
+
 def test_migrate_leaves_a_database_alone_whose_kind_cannot_hold_keys(db, monkeypatch):
     """It has the table too, unless a router keeps the app from it."""
     monkeypatch.setattr(connections["default"], "vendor", "oracle")
