@@ -48,6 +48,7 @@ class Leftovers:
             # Not by execute_wrapper(), which would keep statements from sharing a round trip.
             if connection.vendor == "postgresql":
                 self._wrap(connection, "chunked_cursor", self._open)
+                self._wrap(connection, "savepoint_rollback", _roll_back_without_trace)
 
     def _wrap(self, connection: BaseDatabaseWrapper, method: str, wrapper: Callable[..., Any]) -> None:
         self._replaced[connection, method] = vars(connection).get(method)
@@ -107,6 +108,17 @@ class Leftovers:
 
         cursor.close = close_if_it_exists
         return cursor
+
+
+def _roll_back_without_trace(connection: BaseDatabaseWrapper, roll_back: Callable[[str], None], sid: str) -> None:
+    """Roll back to a savepoint. If that succeeds, Django has noted no error that it had not noted before.
+
+    django-tenants sends a SET first, which fails in a broken transaction. A violated constraint would then look like an
+    error that may pass, and the refusal of the view would not be sealed.
+    """
+    errors_occurred = connection.errors_occurred
+    roll_back(sid)
+    connection.errors_occurred = errors_occurred
 
 
 def _build_silent_close(cursor: Any) -> Callable[[], None]:

@@ -29,10 +29,11 @@ def test_a_user_gets_no_response_of_another_tenant(empty_database, scoped, secon
         timeout=100,
     )
     assert project.returncode == 0, project.stderr
-    *_, acme, globex, again, after_resets, in_last_phase, of_sweeper = project.stdout.splitlines()
+    *_, acme, globex, again, after_constraint, after_resets, in_last_phase, of_sweeper = project.stdout.splitlines()
     assert acme.strip() == '201 "ann-of-acme"'
     assert globex.startswith(second)
     assert again == '201 "ann-of-acme" true'
+    assert after_constraint == "402 true"
     assert after_resets.strip() == "400"
     assert in_last_phase == "ann-of-acme"
     assert of_sweeper == "public"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from base64 import b64encode
+from contextlib import suppress
 
 import django
 import environ
@@ -38,7 +39,7 @@ django.setup()
 
 from django.contrib.auth.models import User  # noqa: E402
 from django.core.management import call_command  # noqa: E402
-from django.db import connection  # noqa: E402
+from django.db import IntegrityError, connection, transaction  # noqa: E402
 from django.test import Client, override_settings  # noqa: E402
 from django.urls import path  # noqa: E402
 from django_tenants.utils import tenant_context  # noqa: E402
@@ -72,6 +73,13 @@ class Refusals(Names):
         return super().finalize_response(request, response)
 
 
+class Duplicates(Names):
+    def post(self, request):
+        with suppress(IntegrityError), transaction.atomic():
+            User.objects.create(username=request.user.username)
+        return Response(status=402)
+
+
 @once(key=lambda: "only", tenant=lambda: "acme")
 @operation("name")
 def name_in_last_phase(op):
@@ -80,7 +88,11 @@ def name_in_last_phase(op):
     return op.finish(lambda: User.objects.get().username)
 
 
-urlpatterns = [path("names/", Names.as_view()), path("refusals/", Refusals.as_view())]
+urlpatterns = [
+    path("names/", Names.as_view()),
+    path("refusals/", Refusals.as_view()),
+    path("duplicates/", Duplicates.as_view()),
+]
 
 
 def post(url, tenant):
@@ -100,6 +112,8 @@ def main() -> None:
     for name in ("acme", "globex", "acme"):
         response = post("/names/", name)
         print(response.status_code, response.content.decode(), response.get("Idempotent-Replayed", ""))
+    *_, retry = (post("/duplicates/", "acme") for _ in range(2))
+    print(retry.status_code, retry.get("Idempotent-Replayed", ""))
     with connection.cursor() as cursor:
         cursor.execute("SET shop.clerk = 'ann'; SET shop.role = 'owner'")
         refusal = post("/refusals/", "acme")
