@@ -1,7 +1,8 @@
 """List the endpoints that change something, those without protection first.
 
 PUT and DELETE are listed if the setting METHODS or a policy names them, and pages of the admin if they are protected. A
-function of the project is listed unless a decorator such as require_safe says that it changes nothing.
+function of the project is listed unless a decorator such as require_safe says that it changes nothing. Only
+ROOT_URLCONF is read, and not the URLconfs of other hosts.
 """
 
 from __future__ import annotations
