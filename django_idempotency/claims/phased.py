@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import threading
-from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -13,7 +12,7 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, is_failure
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
-from ..core.progress import Progress, StepKind
+from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
@@ -114,20 +113,17 @@ class PhasedClaim(CommittedClaim):
             least_steps=self.least_steps,
         )
 
-    def refuse_lost_phases(self, error: Exception, *, stale_after: float) -> None:
-        """Find out whether a write has failed because the database has lost phases. Call this outside a transaction.
+    def record_lost_phases(self, error: Exception, *, stale_after: float) -> None:
+        """If a write was refused because the database has lost phases, record them and the calls that followed.
 
-        :raises NeedsReview: it has. The record gets the calls that followed, so that no other run sends them again.
+        Call this outside a transaction.
         """
         if self.ended is not RequestOutcome.FENCED or self.progress is None or not (record := self.look_up(error)):
             return
-        recorded = len(record.progress.steps) if record.progress else 0
-        lost = [step for step in self.progress.steps[recorded:] if step.kind is StepKind.PHASE]
-        if lost:
-            steps = tuple(step for step in self.progress.steps if step not in lost)
-            self.progress = replace(self.progress, steps=steps)
-            self.advance(self.progress, stale_after=stale_after, durable=self._is_committed())
-            raise NeedsReview(f"the database has lost the phase {lost[0].name!r}, perhaps in a failover") from error
+        progress = self.progress.with_phases_lost(after=len(record.progress.steps) if record.progress else 0)
+        if progress.lost_phases:
+            self.progress = progress
+            self.advance(progress, stale_after=stale_after, durable=self._is_committed())
 
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)

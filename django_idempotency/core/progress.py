@@ -22,7 +22,7 @@ class StepKind(str, Enum):
 class Step:
     """A phase or a call, with its name.
 
-    :param done: whether ``result`` is definitive.
+    :param done: whether ``result`` is definitive. A phase is not done only if the database has lost its commit.
     :param declined: whether the other system has refused the call for good.
     :param key: the derived key that is sent with a call.
     :param started_at: when a call was recorded first, in seconds since the epoch by the database's clock.
@@ -62,12 +62,18 @@ class Progress:
     @property
     def open_call(self) -> Step | None:
         """The call without an answer, if there is one. It is unknown whether it took effect."""
-        return next((step for step in self.steps if not step.done), None)
+        return next((step for step in self.steps if step.kind is StepKind.CALL and not step.done), None)
 
     @property
     def steps_to_last_phase(self) -> int:
-        """How many steps there are up to and including the last phase."""
-        return max((number for number, step in enumerate(self.steps, 1) if step.kind is StepKind.PHASE), default=0)
+        """How many steps there are up to and including the last phase that is done."""
+        steps = enumerate(self.steps, 1)
+        return max((number for number, step in steps if step.kind is StepKind.PHASE and step.done), default=0)
+
+    @property
+    def lost_phases(self) -> list[str]:
+        """The names of the phases that had committed, and that the database has lost."""
+        return [step.name for step in self.steps if step.kind is StepKind.PHASE and not step.done]
 
     @property
     def compensating(self) -> bool:
@@ -82,6 +88,12 @@ class Progress:
         if self.step(step.name) is None:
             return replace(self, steps=(*self.steps, step))
         return replace(self, steps=tuple(step if each.name == step.name else each for each in self.steps))
+
+    def with_phases_lost(self, *, after: int) -> Progress:
+        """Return this progress, in which the phases after so many steps are not done. Calls keep their effect."""
+        later = self.steps[after:]
+        lost = (replace(step, done=False, result=None) if step.kind is StepKind.PHASE else step for step in later)
+        return replace(self, steps=(*self.steps[:after], *lost))
 
     def steps_document(self) -> list[dict[str, Any]]:
         return [vars(step) | {"kind": step.kind.value} for step in self.steps]

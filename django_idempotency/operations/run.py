@@ -67,8 +67,16 @@ def run(
 
 @contextmanager
 def _lost_phases_refused(claim: PhasedClaim, definition: Definition) -> Iterator[None]:
+    """:raises NeedsReview: the database has lost a phase. To repeat or reverse it could contradict a later call."""
+
+    def refuse() -> None:
+        if claim.progress is not None and (lost := claim.progress.lost_phases):
+            raise NeedsReview(f"the database has lost phases, perhaps in a failover: {', '.join(lost)}")
+
+    refuse()
     try:
         yield
     except Exception as error:  # not only LeaseLost, which the operation may have caught
-        claim.refuse_lost_phases(error, stale_after=definition.stale_after.total_seconds())
+        claim.record_lost_phases(error, stale_after=definition.stale_after.total_seconds())
+        refuse()
         raise

@@ -43,7 +43,7 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
     for step in key.steps or ():
         name = str(step.get("name"))
         if step.get("kind") != StepKind.CALL.value:
-            yield _("%s: done") % name
+            yield (_("%s: done") if step.get("done", True) else _("%s: lost by the database")) % name
             continue
         if step.get("declined"):
             outcome = pgettext("idempotency", "declined")

@@ -273,7 +273,7 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
     :returns: ``True`` if the effect must be reversed, ``False`` if the operation can go on.
     """
     open_call = progress.open_call
-    if open_call is None or progress.compensating:
+    if open_call is None or progress.compensating or progress.lost_phases:
         return False
     if definition.needs_person:
         raise NeedsReview(f"the call {open_call.name!r} was sent to a system that takes no keys and cannot be asked")

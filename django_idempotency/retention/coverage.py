@@ -114,7 +114,7 @@ def make_after_migrate(using: str, **_: Any) -> None:
     """Create partitions at the end of each ``migrate``, as a receiver of ``post_migrate``."""
     # Not by store_for(), because the project may have databases of kinds that cannot hold keys.
     connection = connections[using]
-    # django-pgschemas lists no table that has partitions, and Django lists the partitions only with the views.
+    # Look for a partition, since django-pgschemas lists no partitioned table. Django lists partitions with the views.
     tables = connection.introspection.table_names(include_views=True) if connection.vendor == "postgresql" else ()
     if "idempotency_key_in_flight" not in tables:
         return

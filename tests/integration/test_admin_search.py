@@ -255,12 +255,14 @@ class TestStory:
     def test_it_tells_what_happened_in_order(self, support):
         steps = [
             {"name": "reserve", "kind": "phase", "done": True, "result": 7},
+            {"name": "debit", "kind": "phase", "done": False},
             {"name": "authorise", "kind": "call", "sends": 3, "started_at": timezone.now().timestamp()},
         ]
         page = text(support.get(page_of(held(steps=steps))))
         events = (
             "Received",
             "Done here: reserve",
+            "Done here, and lost by the database: debit",
             "(authorise, sent 3 times): no answer",
             "Outcome unknown: nobody knows",
         )

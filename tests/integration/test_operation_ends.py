@@ -21,6 +21,8 @@ from django_idempotency.core.errors import (
 )
 from django_idempotency.core.states import Sealing, State
 from django_idempotency.operations import DidNotHappen, MisusedOperation, steps
+from django_idempotency.recovery.display import describe_steps
+from django_idempotency.recovery.sweeping import SweepOutcome
 from tests.support.backends import on_mariadb, on_postgres, on_sqlite
 from tests.support.keys import CREATED
 from tests.support.workshops import break_connection, commits, taken_over
@@ -596,7 +598,10 @@ def test_a_fault_after_a_take_over_is_told_as_such_and_holds_nothing(workshop, r
     assert workshop.row().held_reason is None
 
 
-def pay_across_a_failover(workshop, moment):
+LOST_DEBIT = "the database has lost phases, perhaps in a failover: debit"
+
+
+def pay_across_a_failover(workshop, moment, **how):
     """The standby has only the claim. The worker survives, and behind a pooler so does its connection."""
 
     def pay(op):
@@ -606,7 +611,7 @@ def pay_across_a_failover(workshop, moment):
         failovers.get("before the end", bool)()
         return op.finish(partial(workshop.effect, "end"))
 
-    return workshop.declare(pay)
+    return workshop.declare(pay, **how)
 
 
 @pytest.mark.parametrize("moment", ["in the call", "before the end"])
@@ -614,13 +619,47 @@ def test_a_phase_that_a_failover_has_lost_needs_review(workshop, moment):
     called = pay_across_a_failover(workshop, moment)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
-    assert workshop.row().held_reason == "the database has lost the phase 'debit', perhaps in a failover"
-    assert [step.name for step in workshop.record(called).progress.steps] == ["send"]
+    assert workshop.row().held_reason == LOST_DEBIT
+    debit, call = describe_steps(workshop.row())
+    assert (debit, call.partition(":")[0]) == ("debit: lost by the database", "send")
     workshop.lapse()
     assert workshop.sweep() == []
     with pytest.raises(Held):
         workshop.run(called)
     assert (workshop.effects, len(workshop.sent)) == ([], 1)
+
+
+def refund(op):
+    return op.finish(dict, status=402)
+
+
+@pytest.mark.parametrize("how", [{}, {"downstream_takes_keys": True, "void": refund}], ids=["no keys", "void"])
+def test_no_sweeper_gets_past_a_lost_phase(workshop, how):
+    """A person can have the key swept. A reversal would refund a debit that is gone."""
+    called = pay_across_a_failover(workshop, "in the call", **how)
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
+    assert workshop.record(called).progress.open_call.name == "send"
+    workshop.change(sweep_after=None)
+    workshop.lapse()
+    swept = workshop.swept()
+    assert (swept.outcome, swept.reason) == (SweepOutcome.NEEDS_REVIEW, LOST_DEBIT)
+
+
+def test_an_operation_never_gets_a_result_of_a_lost_phase(workshop):
+    results = []
+
+    def pay(op):
+        fail_over = workshop.back_up()
+        results.append(op.phase("debit", lambda: 7))
+        fail_over()
+        return op.finish(dict)
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay))
+    workshop.change(sweep_after=None)
+    workshop.lapse()
+    assert (workshop.swept().reason, results) == (LOST_DEBIT, [7])
 
 
 def test_a_call_that_a_failover_has_lost_is_recorded_again(workshop):
