@@ -31,6 +31,8 @@ from .reports import Options, Output
 @dataclass
 class SweepReport(reports.DatabaseReport):
     outcomes: Counter[SweepOutcome] = field(default_factory=Counter)
+    is_cut_short: bool = False
+    """Whether the sweep has reached one of its limits, so that more claims may be stale."""
 
     def document(self) -> dict[str, Any]:
         counts = {outcome.value: self.outcomes[outcome] for outcome in SweepOutcome}
@@ -81,7 +83,7 @@ def run(output: Output, options: Options) -> None:
             if any(report.outcomes or report.error for report in found):
                 output.print_reports(found, map(_summarize, found), dry_run=False)
                 output.print_errors(found)
-            if not any(report.outcomes.total() == options["limit"] for report in found):
+            if not any(report.is_cut_short for report in found):
                 stop.wait(options["interval"])
             if stop.asked:
                 return
@@ -94,17 +96,20 @@ def run(output: Output, options: Options) -> None:
 
 
 def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
-    deadline = float("inf") if options["forever"] else time.monotonic() + sweeping.START_NO_MORE_AFTER
+    began = time.monotonic()
 
     def sweep(report: SweepReport) -> None:
         if stop.asked:
             return
+        # No sweeps pile up behind a service, so each database gets the whole time for its turn.
+        deadline = (time.monotonic() if options["forever"] else began) + sweeping.START_NO_MORE_AFTER
         for swept in sweeping.sweep(report.database, limit=options["limit"]):
             report.outcomes[swept.outcome] += 1
             reason = f": {swept.reason}" if swept.reason else ""
             line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}{reason}"
             output.print([line], {"database": report.database, **asdict(swept)})
-            if stop.asked or time.monotonic() >= deadline:
+            report.is_cut_short = time.monotonic() >= deadline or report.outcomes.total() == options["limit"]
+            if stop.asked or report.is_cut_short:
                 return
 
     found = reports.report_each(options, SweepReport, sweep)

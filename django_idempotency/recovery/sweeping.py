@@ -48,8 +48,8 @@ from ..storage.transactions import not_left_open, time_limit, within_test_case
 logger = logging.getLogger("django_idempotency")
 
 START_NO_MORE_AFTER = 60.0
-"""Seconds after which a scheduled sweep leaves the remaining claims to the next one. If another system is down, each of
-them waits for a time-out, and sweeps would pile up."""
+"""Seconds after which a sweep leaves the remaining claims to the next one. If another system is down, each of them
+waits for a time-out: scheduled sweeps would pile up, and a service would never get to the next database."""
 
 _FIRST_PAUSE = 30.0
 _LONGEST_PAUSE = 3600.0

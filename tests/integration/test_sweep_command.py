@@ -144,6 +144,15 @@ class TestHowMuch:
         monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", 0.0)
         assert sweep()[0].splitlines()[-1] == "default: 1 finished"
 
+    @pytest.mark.wide
+    @pytest.mark.parametrize(("seconds", "limit"), [(0.0, 1000), (60.0, 1)], ids=["after a minute", "at the limit"])
+    def test_a_service_begins_the_next_sweep_without_a_pause(self, outside, monkeypatch, seconds, limit):
+        """Each sweep turns to all databases, and tells ``status`` that a sweeper runs."""
+        held(number=1), held(number=2)
+        monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", seconds)
+        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, _: signal.raise_signal(signal.SIGTERM))
+        assert sweep("--forever", f"--limit={limit}")[0].splitlines()[1::2] == ["default: 1 finished"] * 2
+
     def test_cron_mails_nothing_if_there_is_no_error(self, capsys):
         call_command("idempotency", "-v", "0", "sweep")
         assert capsys.readouterr() == ("", "")
