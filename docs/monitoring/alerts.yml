@@ -36,10 +36,11 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $value }} claims of {{ $labels.database }} are stale: no sweeper takes them over"
+          summary: "{{ $value }} claims of {{ $labels.database }} are stale: no sweeper keeps up with them"
           why: >-
-            A sweeper runs once a minute. If claims are stale for a quarter of an hour, no sweeper runs, or it fails. `status`
-            and the check W050 report the same after the same time.
+            A sweeper runs once a minute. If claims are stale for a quarter of an hour, no sweeper runs, or it fails, or
+            claims become stale faster than it resolves them. `status` and the check W050 report only a claim that has
+            itself waited so long.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencystale
 
       - alert: IdempotencyOldestInFlight
