@@ -84,8 +84,15 @@ def may_send_again(definition: Definition, call: Step, *, now: float) -> bool:
 
 def overdue(definition: Definition, call: Step, *, now: float) -> bool:
     """Return ``True`` if the other system may soon forget the key of the call, ``False`` otherwise."""
+    return time_until_overdue(definition, call, now=now) <= 0
+
+
+def time_until_overdue(definition: Definition, call: Step, *, now: float) -> float:
+    """Return the seconds for which the other system certainly still knows the key of the call."""
+    if call.started_at is None:
+        return 0.0
     # A call from the future was sent while the clock was wrong, and nobody knows its age.
-    return call.started_at is None or abs(now - call.started_at) >= definition.last_resend.total_seconds()
+    return definition.last_resend.total_seconds() - abs(now - call.started_at)
 
 
 registry: dict[str, Definition] = {}

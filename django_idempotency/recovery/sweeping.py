@@ -28,7 +28,7 @@ from ..claims.transactions import RequestTransactions, refuse_outer_block
 from ..conf import current
 from ..core.documents import as_document
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
-from ..core.operations import Definition, DidNotHappen, Happened, Unknown, overdue, registry
+from ..core.operations import Definition, DidNotHappen, Happened, Unknown, registry, time_until_overdue
 from ..core.policy import IdempotencyPolicy
 from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
@@ -218,11 +218,11 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     # Somebody has to hear of a failure that lasts. Earlier sweeps may have ended in an Unknown, which is none.
     most_sweeps: float = getattr(error, "most_sweeps", _A_DAY)
     lasts = record.held_reason == describe(error) and record.sweeps >= most_sweeps
-    if isinstance(error, NeedsReview) or lasts or _is_overdue(claim, definition):
+    if isinstance(error, NeedsReview) or lasts or (time_left := _find_time_left(claim, definition)) <= 0:
         logger.error("%s needs review.", record.id)
         claim.hold(describe(error), sweep_after=None, cause=unexpected)
         return SweepOutcome.NEEDS_REVIEW
-    claim.hold(describe(error), sweep_after=_pause_after(record.sweeps), cause=unexpected)
+    claim.hold(describe(error), sweep_after=min(_pause_after(record.sweeps), time_left), cause=unexpected)
     return SweepOutcome.POSTPONED
 
 
@@ -230,17 +230,16 @@ def _pause_after(sweeps: int) -> float:
     return min(_LONGEST_PAUSE, _FIRST_PAUSE * 2.0 ** min(sweeps - 1, 10))
 
 
-def _is_overdue(claim: PhasedClaim, definition: Definition | None) -> bool:
-    """Return `True` if the other system may soon forget the call without an answer: a person needs the rest of that
-    time."""
+def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
+    """Return the seconds until a person must look into the call without an answer, which the other system forgets."""
     open_call = claim.progress.open_call if claim.progress else None
     if definition is None or open_call is None:
-        return False
+        return inf
     try:
         now = repeat_if_broken(connections[claim.store.alias], claim.store.now)
     except DatabaseFailure:
-        return False
-    return overdue(definition, open_call, now=now)
+        return inf
+    return time_until_overdue(definition, open_call, now=now)
 
 
 def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) -> SweepOutcome:

@@ -378,6 +378,15 @@ def test_a_person_has_time_left_when_the_other_side_cannot_say(workshop):
     assert needs_review(workshop)
 
 
+@pytest.mark.wide
+def test_no_pause_lasts_into_the_time_of_that_person(workshop):
+    stale(workshop, [TimeoutError()], resolver=look_up(Unknown()), downstream_retention=RETENTION)
+    sent_ago(workshop, timedelta(hours=17, minutes=50))
+    workshop.change(sweeps=10)  # The next pause would be an hour.
+    assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
+    assert timedelta(minutes=8) < workshop.row().sweep_after - timezone.now() <= timedelta(minutes=11)
+
+
 @pytest.mark.full
 def test_a_connection_that_broke_while_the_other_side_was_asked_does_not_keep_it_from_being_put_off(workshop):
     """Asking takes long, and meanwhile an idle time-out ends the session: each sweep would do the same for ever."""
