@@ -198,8 +198,10 @@ class PortableStore:
         for row in self._stale(_TRIES, stale_after, self._now()):
             # The owner may have renewed the lease since the query, under the same token.
             expired = self._owned(row.id, row.owner_token).filter(lease_expires_at__lte=self._now())
-            if self._take(expired, owner_token, lease):
-                return self.find(row.id)
+            # Read it by the new token: if this process is suspended in between, somebody else may own it by then.
+            taken = self._owned(row.id, owner_token)
+            if self._take(expired, owner_token, lease) and (record := _found(taken, self._now())):
+                return record
         return None
 
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:

@@ -296,6 +296,22 @@ def test_what_is_taken_belongs_to_the_sweeper(alone, rival):
     assert hold(alone, claim) is False
 
 
+@on_sqlite
+def test_a_sweeper_that_is_suspended_as_it_takes_a_claim_does_not_get_the_token_of_its_successor(alone, rival):
+    """With one token, both would pass the fence, and commit the same phase. PostgreSQL takes and reads at once."""
+    claim = begun(alone, RESERVED, lease=EARLIEST)
+
+    def overtake(execute, sql, *more):
+        result = execute(sql, *more)
+        if sql.startswith("UPDATE"):
+            assert rival.store.take_over(rival.store.find(claim.id), rival_of(claim))
+        return result
+
+    with connections[alone.alias].execute_wrapper(overtake):
+        assert take(alone, lease=-1.0) is None
+    assert row(alone, claim).attempts == 3
+
+
 @on_both_stores
 def test_a_claim_without_an_operation_is_taken_too_and_can_be_released(alone):
     claim, token = alone.own(new_claim(lease=EARLIEST)), uuid4()
