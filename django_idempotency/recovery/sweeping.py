@@ -178,7 +178,7 @@ def sweep_claim(store: Store, record: Record) -> SweptClaim:
     claim, definition = build_claim(store, record), _definition_of(record)
     reason = ""
     try:
-        _expect_to_be_killed(store, claim, record)
+        _expect_to_be_killed(store, claim, record, definition)
         outcome = _resolve(claim, record, definition)
     except Exception as error:
         if claim.sealed is None:
@@ -190,7 +190,7 @@ def sweep_claim(store: Store, record: Record) -> SweptClaim:
     return SweptClaim(record.id, record.progress.operation if record.progress else None, outcome, reason)
 
 
-def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record) -> None:
+def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record, definition: Definition | None) -> None:
     """Record a reason that stays only if this sweep never ends, such as by its use of memory.
 
     :raises NeedsReview: the last three sweeps did not end. A person can have it swept again.
@@ -199,7 +199,8 @@ def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record) -> No
     if killed == len(_KILLED):
         raise NeedsReview("three sweepers in a row were killed at this operation")
     if record.sweeps >= _AN_HOUR:  # Most claims are resolved before, and need no further statement.
-        store.hold(record.id, claim.row.owner_token, _KILLED[killed], sweep_after=_pause_after(record.sweeps))
+        pause = min(_pause_after(record.sweeps), _find_time_left(claim, definition))
+        store.hold(record.id, claim.row.owner_token, _KILLED[killed], sweep_after=max(pause, 0.0))
 
 
 _KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")

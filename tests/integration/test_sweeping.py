@@ -379,11 +379,13 @@ def test_a_person_has_time_left_when_the_other_side_cannot_say(workshop):
 
 
 @pytest.mark.wide
-def test_no_pause_lasts_into_the_time_of_that_person(workshop):
-    stale(workshop, [TimeoutError()], resolver=look_up(Unknown()), downstream_retention=RETENTION)
+@pytest.mark.parametrize("resolution", [Unknown(), KeyboardInterrupt()], ids=["postponed", "killed"])
+def test_no_pause_lasts_into_the_time_of_that_person(workshop, resolution):
+    stale(workshop, [TimeoutError()], resolver=look_up(resolution), downstream_retention=RETENTION)
     sent_ago(workshop, timedelta(hours=17, minutes=50))
     workshop.change(sweeps=10)  # The next pause would be an hour.
-    assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
+    with suppress(KeyboardInterrupt):
+        workshop.sweep()
     assert timedelta(minutes=8) < workshop.row().sweep_after - timezone.now() <= timedelta(minutes=11)
 
 
