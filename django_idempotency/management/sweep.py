@@ -97,9 +97,11 @@ def run(output: Output, options: Options) -> None:
 
 def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     began = time.monotonic()
+    passed_over: list[SweepReport] = []
 
     def sweep(report: SweepReport) -> None:
         if stop.asked:
+            passed_over.append(report)
             return
         # No sweeps pile up behind a service, so each database gets the whole time for its turn.
         deadline = (time.monotonic() if options["forever"] else began) + sweeping.START_NO_MORE_AFTER
@@ -115,7 +117,7 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     found = reports.report_each(options, SweepReport, sweep)
     for connection in connections.all(initialized_only=True) if options["forever"] else ():
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
-    return found
+    return [report for report in found if report not in passed_over]  # Their report would say that nothing is stale.
 
 
 def _preview(output: Output, options: Options) -> None:

@@ -279,6 +279,11 @@ class TestDatabases:
         assert str(failure).startswith(f"{bare}: ")
         assert sweep("--database", migrated, "--database", migrated) == (f"{migrated}: nothing is stale\n", None)
 
+    def test_one_that_a_signal_has_left_out_is_not_said_to_be_in_order(self, two, monkeypatch):
+        bare, migrated = two
+        monkeypatch.setattr(sweeping, "load_operations", lambda: signal.raise_signal(signal.SIGTERM))
+        assert sweep("--database", migrated, "--database", bare)[0].splitlines()[1:] == [f"{migrated}: 1 released"]
+
     def test_a_silent_service_still_tells_of_it(self, two, capsys, monkeypatch):
         monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
         call_command("idempotency", "-v", "0", "sweep", "--forever")
