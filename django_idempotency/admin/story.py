@@ -159,9 +159,8 @@ def _find_decisions(ids: Iterable[UUID]) -> Iterator[tuple[datetime, str]]:
 def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
     name = str(step.get("name")).replace("_", " ")
     if step.get("kind") != StepKind.CALL.value:
-        return None, (
-            _("Done here: %s") if step.get("done", True) else _("Done here, and lost by the database: %s")
-        ) % name
+        text = _("Done here: %s") if step.get("done", True) else _("Done here, and lost by the database: %s")
+        return None, text % name
     if step.get("declined"):
         text = _("Called another system (%s): declined")
     elif step.get("done"):

@@ -88,7 +88,7 @@ def overdue(definition: Definition, call: Step, *, now: float) -> bool:
 
 
 def time_until_overdue(definition: Definition, call: Step, *, now: float) -> float:
-    """Return the seconds for which the other system certainly still knows the key of the call."""
+    """Return the seconds until the call is overdue, or a negative number if it has been so for a while."""
     if call.started_at is None:
         return 0.0
     # A call from the future was sent while the clock was wrong, and nobody knows its age.

@@ -232,7 +232,7 @@ def _pause_after(sweeps: int) -> float:
 
 
 def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
-    """Return the seconds until a person must look into the call without an answer, which the other system forgets."""
+    """Return the seconds until the call without an answer is overdue. A person needs the time after that."""
     open_call = claim.progress.open_call if claim.progress else None
     if definition is None or open_call is None:
         return inf
