@@ -605,10 +605,11 @@ def pay_across_a_failover(workshop, moment, **how):
     """The standby has only the claim. The worker survives, and behind a pooler so does its connection."""
 
     def pay(op):
-        failovers = {} if workshop.sent else {moment: workshop.back_up()}
+        fail_over = workshop.back_up()
         op.phase("debit", partial(workshop.effect, "debit"))
-        op.call("send", workshop.send("send", failovers.get("in the call")))
-        failovers.get("before the end", bool)()
+        op.call("send", workshop.send("send", fail_over if moment == "in the call" else "yes"))
+        if moment == "before the end":
+            fail_over()
         return op.finish(partial(workshop.effect, "end"))
 
     return workshop.declare(pay, **how)
