@@ -284,6 +284,16 @@ class TestDatabases:
         monkeypatch.setattr(sweeping, "load_operations", lambda: signal.raise_signal(signal.SIGTERM))
         assert sweep("--database", migrated, "--database", bare)[0].splitlines()[1:] == [f"{migrated}: 1 released"]
 
+    def test_a_service_gives_one_its_whole_turn_after_a_slow_one(self, two, lab, monkeypatch):
+        _, migrated = two
+        Keys(migrated).own(new_claim())
+        lab.do("UPDATE idempotency_key SET lease_expires_at = now() - interval '1 hour'", alias=migrated)
+        clock = Mock(**{"monotonic.return_value": 0.0})
+        monkeypatch.setattr(sweep_command, "time", clock)
+        monkeypatch.setattr(sweeping, "load_operations", lambda: setattr(clock.monotonic, "return_value", 600.0))
+        monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
+        assert f"{migrated}: 2 released" in sweep("--forever")[0]
+
     def test_a_silent_service_still_tells_of_it(self, two, capsys, monkeypatch):
         monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, seconds: signal.raise_signal(signal.SIGTERM))
         call_command("idempotency", "-v", "0", "sweep", "--forever")
