@@ -15,7 +15,7 @@ from django.contrib.admin import ModelAdmin
 from django.contrib.admin.models import LogEntry
 from django.contrib.auth.models import Permission, User
 from django.contrib.messages import get_messages
-from django.db import OperationalError, connections, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.test import Client
 from django.urls import reverse
 from django.utils import timezone
@@ -440,6 +440,8 @@ class TestRaces:
     @pytest.fixture
     def while_open(self, crowd):
         """Let somebody wait for what another session has done and not committed."""
+        if connection.vendor == "mysql":
+            pytest.skip("MariaDB refuses a decision at once if the row is locked")
 
         def act(uncommitted, waiting):
             done, commit = threading.Event(), threading.Event()

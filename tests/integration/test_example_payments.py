@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from django.db import IntegrityError, transaction
+from django.db import IntegrityError, connection, transaction
 
 from example_project.payments import ledger, services
 from example_project.payments.factories import (
@@ -65,6 +65,7 @@ class TestLedger:
         assert not ledger.is_balanced(), "nor is one without entries"
         empty.delete()
 
+    @pytest.mark.skipif(connection.vendor == "mysql", reason="MariaDB has no unique constraints with a condition")
     def test_the_database_refuses_what_makes_no_sense(self):
         account = AccountFactory()
         transfer, charge = account.entries.get().transfer, ChargeFactory(account=account)

@@ -366,6 +366,7 @@ class TestForever:
         assert payer.pay().status_code == 201
 
     @pytest.mark.full
+    @pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL shows what an idle session has done")
     def test_it_outlives_a_database_that_goes_away(self, sweeper, stale):
         process = sweeper()
         eventually(lambda: sessions("idempotency_record_v1"), "it sweeps")
