@@ -243,7 +243,7 @@ def _log_outage(alias: str, error: Exception) -> None:
     advice = advise_to_migrate(alias) if is_missing(error) else f"Run manage.py check --database {alias} for details."
     cause = error_class(error)
     # Only the message says why there is no session, or that MariaDB or SQLite is locked. Others may quote a row.
-    if is_out_of_reach(error) or (cause == "OperationalError" and may_pass(error)):
+    if is_out_of_reach(error) or (cause.startswith("OperationalError") and may_pass(error)):
         cause = f"{cause}: {error}"
     logger.error("Keys cannot be kept on %r: %s. %s", alias, cause, advice)
 

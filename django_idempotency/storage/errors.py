@@ -7,8 +7,21 @@ from django.db.transaction import TransactionManagementError
 
 
 def error_class(error: BaseException) -> str:
-    """Return the name of the class of an error. Log it instead of a message that may quote values of a row."""
-    return type(error.__cause__ or error).__name__
+    """Return the name of the class of an error. Log it instead of a message that may quote values of a row.
+
+    MariaDB and SQLite have one class for most errors, so their code follows the name.
+    """
+    name = type(error.__cause__ or error).__name__
+    if not isinstance(error, DatabaseFailure):
+        return name
+    code = _number(error) or getattr(error.__cause__, "sqlite_errorname", None)  # from Python 3.11 on
+    return f"{name} {code}" if code else name
+
+
+def _number(error: BaseException) -> int | None:
+    """Return the number that the driver of MariaDB has given an error, or ``None`` for other errors."""
+    cause = error.__cause__
+    return cause.args[0] if cause is not None and cause.args and isinstance(cause.args[0], int) else None
 
 
 def _message(error: BaseException) -> str:
@@ -51,12 +64,10 @@ def sqlstate(error: BaseException) -> str | None:
     """Return the SQLSTATE that PostgreSQL has for a database error, or ``None`` if none is known."""
     if isinstance(error, OperationalError) and _message(error) == "database is locked":  # SQLite
         return "55P03"
-    cause = error.__cause__
-    number = cause.args[0] if cause is not None and cause.args else None
-    if isinstance(number, int):
+    if (number := _number(error)) is not None:
         # The driver has 0 for a closed connection, and from 2000 to 2999 for one that has failed.
         return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
-    original = cause or error  # Django does not wrap the errors of psycopg's copy().
+    original = error.__cause__ or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
     if state is None and any(words in _message(original) for words in _NOT_SENT):
         return "55000"

@@ -99,7 +99,7 @@ def test_a_sqlite_that_is_locked_is_explained_too(superuser, sqlite_file, settin
         response = superuser.get(LIST, {"db": alias})
     finally:
         made.close()
-    assert (response.status_code, response.context["error"]) == (503, "OperationalError")
+    assert (response.status_code, response.context["error"].split()[0]) == (503, "OperationalError")
 
 
 class EverythingOnDefault:

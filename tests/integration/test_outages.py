@@ -25,7 +25,7 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
 from django_idempotency.storage.connecting import background_connection, repeat_if_broken
 from django_idempotency.storage.postgres import PostgresStore
-from tests.support.backends import on_sqlite
+from tests.support.backends import on_mariadb, on_sqlite
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL
 from tests.support.waiting import eventually
@@ -93,7 +93,32 @@ def test_the_log_says_that_sqlite_is_locked(keys, rival, begin, caplog):
     """A check that somebody runs later finds nothing."""
     with rival.atomic(), pytest.raises(StoreUnavailable):
         begin(keys.alias)
-    assert "OperationalError: database is locked" in caplog.text
+    assert ": database is locked" in caplog.text
+
+
+@pytest.mark.wide
+@on_sqlite
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="the errors of sqlite3 have no code yet")
+def test_the_log_has_the_code_of_an_error_of_sqlite(keys, begin, caplog):
+    """Such as that of a full disk, which no check reports."""
+    connections[keys.alias].cursor().execute("PRAGMA query_only = on")
+    with pytest.raises(StoreUnavailable):
+        begin(keys.alias)
+    assert "OperationalError SQLITE_READONLY." in caplog.text
+
+
+@on_mariadb
+@pytest.mark.mariadb
+def test_the_log_has_the_number_of_an_error_of_mariadb_and_not_its_text(keys, begin, caplog):
+    refuse = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1114, MESSAGE_TEXT = 'a value of a row'"
+    connections[keys.alias].cursor().execute(f"CREATE TRIGGER t BEFORE INSERT ON idempotency_key FOR EACH ROW {refuse}")
+    try:
+        with pytest.raises(StoreUnavailable):
+            begin(keys.alias)
+    finally:
+        connections[keys.alias].cursor().execute("DROP TRIGGER t")
+    assert "OperationalError 1114." in caplog.text
+    assert "a value of a row" not in caplog.text
 
 
 @pytest.mark.wide
