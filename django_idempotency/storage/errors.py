@@ -11,15 +11,15 @@ def error_class(error: BaseException) -> str:
 
     MariaDB and SQLite have one class for most errors, so their code follows the name.
     """
-    name = type(error.__cause__ or error).__name__
-    if not isinstance(error, DatabaseFailure):
-        return name
+    cls = type(error.__cause__ or error)
+    if not cls.__module__.startswith(("MySQLdb", "pymysql", "sqlite3")):  # In other errors, a number may be a value.
+        return cls.__name__
     code = _number(error) or getattr(error.__cause__, "sqlite_errorname", None)  # from Python 3.11 on
-    return f"{name} {code}" if code else name
+    return f"{cls.__name__} {code}" if code else cls.__name__
 
 
 def _number(error: BaseException) -> int | None:
-    """Return the number that the driver of MariaDB has given an error, or ``None`` for other errors."""
+    """Return the number that the cause of an error begins with, as those of MariaDB do, or ``None``."""
     cause = error.__cause__
     return cause.args[0] if cause is not None and cause.args and isinstance(cause.args[0], int) else None
 

@@ -66,6 +66,11 @@ class TestLedger:
         empty.delete()
 
     @pytest.mark.skipif(connection.vendor == "mysql", reason="MariaDB has no unique constraints with a condition")
+    def test_the_database_refuses_a_second_house_account(self):
+        AccountFactory()
+        with pytest.raises(IntegrityError), transaction.atomic():
+            Account.objects.create(currency="EUR", name="a second", kind=Account.Kind.EXTERNAL)
+
     def test_the_database_refuses_what_makes_no_sense(self):
         account = AccountFactory()
         transfer, charge = account.entries.get().transfer, ChargeFactory(account=account)
@@ -73,7 +78,6 @@ class TestLedger:
             lambda: LedgerEntry.objects.create(account=account, amount=0, transfer=transfer),
             lambda: LedgerEntry.objects.create(account=account, amount=5, transfer=transfer),
             lambda: Account.objects.create(currency="EUR", name="nobody's"),
-            lambda: Account.objects.create(currency="EUR", name="a second", kind=Account.Kind.EXTERNAL),
             lambda: services.charge(account, -5),
             lambda: Charge.objects.create(account=account, amount=1, currency="EUR", status="captured"),
             lambda: Refund.objects.create(charge=charge, amount=0),

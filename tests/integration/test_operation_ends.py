@@ -352,6 +352,22 @@ def test_a_key_is_freed_over_a_connection_that_broke_before(workshop):
     assert workshop.record(called) is None
 
 
+@pytest.mark.wide
+def test_a_number_in_an_error_of_the_project_is_not_recorded(workshop):
+    """Only that of a database driver is a code."""
+
+    def refuse_card():
+        raise IntegrityError from KeyError(4111111111111111)
+
+    def pay(op):
+        op.call("send", workshop.send("send"))
+        return op.finish(refuse_card)
+
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(workshop.declare(pay))
+    assert workshop.row().held_reason == "KeyError"
+
+
 def test_an_answer_that_cannot_be_recorded_is_held(workshop, monkeypatch):
     def ask(op):
         def answer():
