@@ -16,7 +16,7 @@ from django.test import override_settings
 from django_idempotency import tasks
 from django_idempotency.admin.base import databases_of
 from django_idempotency.admin.keys import IdempotencyKeyAdmin
-from tests.support.laboratory import LaboratoryFile
+from tests.support.laboratory import SQLITE_IS_LOCKED, LaboratoryFile
 from tests.support.recipes import run_recipe
 from tests.support.records import claim
 
@@ -99,7 +99,7 @@ def test_a_sqlite_that_is_locked_is_explained_too(superuser, sqlite_file, settin
         response = superuser.get(LIST, {"db": alias})
     finally:
         made.close()
-    assert (response.status_code, response.context["error"].split()[0]) == (503, "OperationalError")
+    assert (response.status_code, response.context["error"]) == (503, SQLITE_IS_LOCKED)
 
 
 class EverythingOnDefault:

@@ -27,6 +27,7 @@ from django_idempotency.storage.connecting import background_connection, repeat_
 from django_idempotency.storage.postgres import PostgresStore
 from tests.support.backends import on_mariadb, on_sqlite
 from tests.support.keys import CREATED, Keys, new_claim
+from tests.support.laboratory import SQLITE_IS_LOCKED
 from tests.support.modes import TRANSACTIONAL
 from tests.support.waiting import eventually
 from tests.support.workshops import break_connection
@@ -93,7 +94,7 @@ def test_the_log_says_that_sqlite_is_locked(keys, rival, begin, caplog):
     """A check that somebody runs later finds nothing."""
     with rival.atomic(), pytest.raises(StoreUnavailable):
         begin(keys.alias)
-    assert ": database is locked" in caplog.text
+    assert f"{SQLITE_IS_LOCKED}: database is locked" in caplog.text
 
 
 @pytest.mark.wide

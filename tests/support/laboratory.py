@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 import itertools
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import resources
@@ -227,6 +228,10 @@ def sqlite_file(tmp_path_factory, django_db_blocker) -> str:
         call_command("migrate", "django_idempotency", database=made.session(), verbosity=0)
         made.close()
     return path
+
+
+SQLITE_IS_LOCKED = "OperationalError SQLITE_BUSY" if sys.version_info >= (3, 11) else "OperationalError"
+"""What the package calls the error of a locked file."""
 
 
 class LaboratoryFile(Laboratory):
