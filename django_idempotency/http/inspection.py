@@ -15,6 +15,7 @@ from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.views import View
 
+from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from .layers import decorators_in, dotted_path, is_dummy, is_protected, layers_of, own_attribute
 from .validation import mentions
@@ -127,7 +128,8 @@ def find_protections(view: ViewInUse) -> list[Protection]:
             view=each,
             policy=policy,
             endpoints=frozenset(
-                (policy.endpoint or name, method) for method in methods.intersection(policy.methods or methods)
+                (policy.endpoint or name, method)
+                for method in methods.intersection(policy.methods or current().METHODS)
             ),
             identity=id(own_attribute(view.view, "idempotency_identity") or origin),
             asks_middleware=True,

@@ -1359,6 +1359,13 @@ class TestProjects:
         messages = of_views(*(type(name, (base,), {}).as_view() for name in ("Charge", "Refund")))
         assert ids(messages) == {"W026"}
 
+    @pytest.mark.wide
+    def test_one_name_matters_only_for_methods_that_take_keys(self, of_views, settings):
+        settings.IDEMPOTENCY = {"METHODS": ["POST"]}
+        protect = idempotent_view(endpoint="payments", scope=by_header)
+        (message,) = of_views(protect(_plain), protect(lambda request: None))
+        assert "'payments' for POST" in message.msg
+
     def test_one_class_on_several_routes(self, of_views):
         """The arguments of as_view() are compared with each request."""
         decorate = idempotent_view(scope=by_header)
