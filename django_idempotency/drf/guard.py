@@ -40,6 +40,7 @@ from .responses import (
     fill_placeholder,
     finalize_plainly,
     make_placeholder,
+    put_result,
     render_refusal,
 )
 
@@ -246,11 +247,11 @@ class Guard:
                 self._exception = None
             else:
                 self._exchange.undo(self._exception)
-        if isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer):
-            # The page has the user's name and a CSRF token, and rendering it queries the database. So Django renders it
-            # after the commit, and a retry receives only the representation in it.
-            return self._exchange.finish(response, self._exception, partial(capture_page, view=self._view))
-        return self._exchange.finish(response, self._exception)
+        # A page has the user's name and a CSRF token, and rendering it queries the database. So Django renders it after
+        # the commit, and a retry receives only the representation in it.
+        is_page = isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer)
+        capture = partial(capture_page, view=self._view) if is_page else None
+        return self._exchange.finish(response, self._exception, capture, put_result)
 
     def _refuse_loop(self, response: HttpResponseBase) -> None:
         """Refuse a ``dispatch`` that calls the mixin for each item. Each would get the success of the first one."""

@@ -16,7 +16,7 @@ from rest_framework.views import APIView
 
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
-from ..http.responses import capture, parse_data, replace_content
+from ..http.responses import capture, parse_data, replace_content, replace_result
 
 logger = logging.getLogger("django_idempotency")
 
@@ -51,7 +51,18 @@ def finalize_plainly(placeholder: Response, view: APIView) -> Response:
 
 def fill_placeholder(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:
     """Return the response that ``finalize_response`` has made of a placeholder, with the content to send."""
-    filled: Any = replace_content(response, replacement)
+    return _keep_json(replace_content(response, replacement))
+
+
+def put_result(response: HttpResponseBase, sealed: HttpResponse) -> HttpResponseBase:
+    """Replace the response of the view by the result of its operation, also for a middleware that renders it again."""
+    if isinstance(response, Response):
+        response.exception = response.exception and sealed.status_code >= 400
+        response.content_type = sealed.get("Content-Type")
+    return _keep_json(replace_result(response, sealed))
+
+
+def _keep_json(filled: Any) -> HttpResponseBase:
     renderer = getattr(filled, "accepted_renderer", None)
     if renderer is not None and filled.content and "json" not in str(renderer.media_type):
         # The content is JSON, whatever the client has asked for, and a middleware may render its data again.

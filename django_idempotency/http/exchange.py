@@ -283,11 +283,13 @@ class Exchange:
         response: HttpResponseBase,
         exception: BaseException | None = None,
         capture_unrendered: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse] | None = None,
+        put_result: Callable[[HttpResponseBase, HttpResponse], HttpResponseBase] = replace_result,
     ) -> HttpResponseBase:
         """Render the response, seal it or release the key, and commit. Return what will be sent.
 
         :param exception: what the handler raised, if an exception handler has made ``response`` of it.
         :param capture_unrendered: returns what a retry will receive. Django renders ``response`` after the commit then.
+        :param put_result: replaces the response by the one that an operation has sealed.
         :raises IdempotencyError: ``response`` must not be sent. Send this error instead.
         """
         if self._claim is None:
@@ -328,7 +330,7 @@ class Exchange:
             of_operation = claimed.finish(result)
         if final.status_code < 500:
             self._session.save_before_hang_up()
-        return final if of_operation is None else replace_result(final, build_response(of_operation, self._request))
+        return final if of_operation is None else put_result(final, build_response(of_operation, self._request))
 
     def abandon(self, error: BaseException) -> None:
         """Roll back, because ``error`` leaves the view.

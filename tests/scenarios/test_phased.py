@@ -16,6 +16,7 @@ from django.http import StreamingHttpResponse
 from django.utils import timezone
 from psycopg.errors import QueryCanceled
 from rest_framework.exceptions import ValidationError
+from rest_framework.renderers import BrowsableAPIRenderer, JSONRenderer
 from rest_framework.response import Response
 from rest_framework.views import exception_handler
 
@@ -35,6 +36,7 @@ from tests.support.workshops import run_once
 
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import api_exception, raises
+from .test_rest_framework import Envelope
 from .test_transactions import END_SESSION, end_session
 from .ways import Reply, every_framework, function, viewset
 
@@ -769,6 +771,22 @@ def test_a_refusal_after_the_end_gives_way_to_the_answer(site, way, pay, refusal
     put_up(site, way, handler)
     first = site.send()
     assert (first.status_code, first.json()["amount"]) == (201, 1)
+    assert_replays(site.send(), first)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("refusal", [ValidationError, BadRequest])
+def test_a_middleware_sees_nothing_of_the_refusal_that_gave_way(site, settings, pay, refusal):
+    """It would report a payment as failed, or send its JSON as HTML."""
+
+    def handler(call):
+        pay(amount=1)
+        raise refusal("too late")
+
+    settings.MIDDLEWARE = [f"{Envelope.__module__}.Envelope", *settings.MIDDLEWARE]
+    site.add(viewset(handler, {"mode": IdempotencyMode.PHASED}, renderer_classes=[BrowsableAPIRenderer, JSONRenderer]))
+    first = site.send()
+    assert (first.json()["result"]["amount"], first.exception) == (1, False)
     assert_replays(site.send(), first)
 
 
