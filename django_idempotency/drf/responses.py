@@ -35,8 +35,8 @@ def make_placeholder(replacement: HttpResponse) -> Response:
         data = {}
     # With its own Content-Type, which it would lose if a middleware rendered it again.
     status, content_type = replacement.status_code, replacement.get("Content-Type")
-    headers = dict(replacement.items())
-    return Response(data, status=status, headers=headers, exception=status >= 400, content_type=content_type)
+    headers, is_error = dict(replacement.items()), status >= 400 or getattr(replacement, "exception", False)
+    return Response(data, status=status, headers=headers, exception=is_error, content_type=content_type)
 
 
 def finalize_plainly(placeholder: Response, view: APIView) -> Response:
@@ -117,6 +117,7 @@ def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRen
 def _render_representation(response: Any, renderer: Any) -> HttpResponse:
     body = renderer.render(response.data, renderer.media_type, {**response.renderer_context, "response": response})
     result = HttpResponse(body, status=response.status_code, content_type=renderer.media_type)
+    vars(result)["exception"] = response.exception
     for name, value in response.items():
         if name.lower() != "content-type":
             result[name] = value

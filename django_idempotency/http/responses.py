@@ -53,6 +53,9 @@ _CLASS = ":class"
 _CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, HttpResponsePermanentRedirect)}
 """A middleware may change each response of such a class. So a record notes the class, and its replay has it too."""
 
+_EXCEPTION = (":exception", "true")
+"""This notes ``response.exception``, by which a middleware tells an error with status 200 from a success."""
+
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
 _LARGEST_UNPACKED = 1024 * 1024
@@ -69,6 +72,8 @@ def capture(response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedRespo
     limit = policy.max_response_bytes
     body = _read_stream(response, limit) if response.streaming else cast("HttpResponse", response).content
     notes = [(_CLASS, name) for name, cls in _CLASSES.items() if isinstance(response, cls)]
+    if response.status_code < 400 and getattr(response, "exception", False):
+        notes.append(_EXCEPTION)
     return policy.pack(RecordedResponse(response.status_code, (*_select_headers(response, policy), *notes), body))
 
 
@@ -96,6 +101,8 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
         if is_header_name(name):
             response[name] = value
     _set_url(response)
+    if _EXCEPTION in original.headers:
+        vars(response)["exception"] = True
     if response.get("Content-Encoding") == "gzip" and not _ACCEPTS_GZIP.search(
         request.headers.get("Accept-Encoding", "")
     ):

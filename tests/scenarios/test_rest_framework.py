@@ -821,6 +821,25 @@ class TestData:
         assert replayed.exception
         assert refused.exception
 
+    @pytest.mark.wide
+    @pytest.mark.parametrize("accept", ["application/json", "text/html"])
+    def test_so_is_the_replay_of_an_error_with_status_200(self, site, settings, accept):
+        """An envelope would tell the client that its declined payment has succeeded."""
+        settings.REST_FRAMEWORK = {**settings.REST_FRAMEWORK, "EXCEPTION_HANDLER": lambda *_: Response({"code": 402})}
+        renderers = [JSONRenderer, BrowsableAPIRenderer]
+        site.add(viewset(Handling(raises(lambda: api_exception(402))), {}, renderer_classes=renderers))
+        assert site.send(headers={"Accept": accept}).exception
+        again = site.send()
+        assert (again.status_code, again.headers[REPLAYED], again.exception) == (200, "true", True)
+
+    @pytest.mark.wide
+    def test_but_not_that_of_an_exception_which_the_view_has_turned_into_a_success(self, site):
+        handler = Handling(raises(lambda: api_exception(409)))
+        site.add(viewset(handler, {}, handle_exception=lambda view, error: Response({"already": "subscribed"})))
+        first, again = site.send(), site.send()
+        assert_replays(again, first)
+        assert not again.exception
+
 
 def test_a_decorator_that_refuses_a_function_which_it_has_marked(site):
     """As swagger_auto_schema of drf-yasg does."""
