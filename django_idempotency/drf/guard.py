@@ -239,7 +239,8 @@ class Guard:
         if 200 <= response.status_code < 300 and not self._has_failed and self._find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__name__} answered without calling the handler of the HTTP method, so nothing "
-                "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin."
+                "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin. "
+                "If it answers requests that need no protection, such as a handshake, move it in front of the mixin."
             )
         if self._calls > 1 and self._exception is not None:
             # A dispatch may call the handler for each item of a list, and report that some of them have succeeded.
