@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from rest_framework.schemas.inspectors import ViewInspector
 
+from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..http.openapi import PROBLEM, with_contract
 from .policies import actions_of, find_policy
@@ -82,7 +83,7 @@ class _ContractSchema(_Base):
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
-        if operation is not None and (policy := self._find_policy(method)) is not None:
+        if operation is not None and not current().OBSERVE_ONLY and (policy := self._find_policy(method)) is not None:
             return with_contract(operation, policy, _register_problem(registry))
         return operation
 

@@ -134,8 +134,8 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
         resolved = current().resolve(policy)
     except ImproperlyConfigured:
         return  # A system check reports it.
-    if not resolved.methods.issuperset(operation.methods):
-        return  # Ninja describes all methods of an operation at once, and some are not protected.
+    if current().OBSERVE_ONLY or not resolved.methods.issuperset(operation.methods):
+        return  # Ninja describes all methods of an operation at once, so all of them must be protected.
     extra = dict(operation.openapi_extra or {})
     # Ninja has numbers, and "409" beside 409 would be one name twice in the JSON.
     responses = extra["responses"] = {

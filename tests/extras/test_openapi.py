@@ -171,6 +171,20 @@ def test_other_views_do_not(generate, subtests):
             assert "409" not in operation["responses"]
 
 
+def test_nor_does_any_while_keys_are_only_observed(generate, settings):
+    """A gateway that validates requests by the schema would refuse clients without a key."""
+    settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
+    assert generate(PROTECTED["as it is"]) == generate(UNPROTECTED["without the mixin"])
+
+    api = NinjaAPI()
+
+    @api.post("/pay")
+    @idempotent_operation(endpoint="pay")
+    def pay(request): ...
+
+    assert keys_of(api.get_openapi_schema(path_prefix="")["paths"]["/pay"]["post"]) == []
+
+
 def test_what_the_project_describes_stays(generate):
     responses = generate(PROTECTED["described"])["post"]["responses"]
     assert set(responses["400"]["content"]) == {"application/json", "application/problem+json"}
