@@ -14,6 +14,7 @@ from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
+from django.db.models.functions import Now
 from django.utils.module_loading import autodiscover_modules
 
 from ..conf import current
@@ -25,7 +26,7 @@ from ..core.operations import may_send_again, registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
-from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse, State, Verdict
+from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..core.wording import advise_to_migrate
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
@@ -90,10 +91,10 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
         transactions.refuse_inner_blocks()
-        _ensure_partition(attempt)
-        hit_failpoint("before_claim")
-        replay = _claim_or_replay(attempt, request)
-        hit_failpoint("after_claim")
+        if (replay := _ensure_partition(attempt)) is None:
+            hit_failpoint("before_claim")
+            replay = _claim_or_replay(attempt, request)
+            hit_failpoint("after_claim")
     except BaseException as error:
         is_of_project = transactions.has_project_failed or is_in_broken_transaction(error)
         if isinstance(error, DatabaseFailure) and not is_of_project:
@@ -131,35 +132,46 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
     )
 
 
-def _ensure_partition(attempt: Claim) -> None:
+def _ensure_partition(attempt: Claim) -> Replay | None:
     """Create the partition that the seal will need, if it was not created ahead.
 
     It is created in a transaction of its own, so that other requests that need it do not wait for this view.
 
+    :returns: the recorded response, if there is one and the partition could not be created. A replay needs none.
     :raises StoreUnavailable: it could not be created. Or the project had begun a transaction, with locks and settings
         that the view needs, and that are gone now.
     """
     store, retention = attempt.store, attempt.policy.retention
     if not store.partitioned:
-        return
+        return None
     was_used = any(map(is_used, attempt.transactions.connections))
     if connections[store.alias].in_atomic_block:
         # A function may join this transaction. It must remain usable after an error, such as that of a missing table.
         attempt.transactions.open_block(store.alias)
     if coverage.is_covered(store.alias, retention):
-        return
+        return None
     has_caller = attempt.transactions.have_caller()
     attempt.transactions.roll_back_to_go_on()
     try:
         coverage.make_in_emergency(store.alias, retention, has_caller=has_caller)
     except StoreUnavailable:
-        record = store.find(attempt.row.id)
-        if record is None or record.state is not State.SEALED:
-            raise  # Without the partition, only a replay is possible.
-    else:
-        if was_used:
-            raise StoreUnavailable("the partition for its record was missing, and has been created")
+        if replay := _find_replay(store, attempt.row):
+            return replay
+        raise
+    if was_used:
+        raise StoreUnavailable("the partition for its record was missing, and has been created")
     attempt.transactions.reopen()
+    return None
+
+
+def _find_replay(store: Store, row: ClaimRow) -> Replay | None:
+    """Return the recorded response, or None. Not by a claim, which would take the key if its record has expired."""
+    is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()
+    record = store.find(row.id) if is_kept else None
+    if record is None or record.response is None:
+        return None
+    _check_same_request(record, row)
+    return Replay(record.response)
 
 
 def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:

@@ -18,7 +18,7 @@ from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
 from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
-from django_idempotency.core.errors import StoreUnavailable
+from django_idempotency.core.errors import KeyReused, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.states import Verdict
@@ -409,6 +409,23 @@ def test_without_cover_that_role_still_answers_what_is_recorded(lab, settings):
         assert replay.response == CREATED
         assert not connections[alias].in_atomic_block
         lab.end(alias)
+
+
+@pytest.mark.parametrize(
+    ("change", "refusal"), [("expires_at = now()", StoreUnavailable), ("fingerprint = sha256('other')", KeyReused)]
+)
+def test_but_only_to_the_same_request_and_until_the_record_expires(lab, settings, change, refusal):
+    """An expired key is free again. Its view would run, and only the seal would fail."""
+    claim_through_the_service(settings, lab.aliases[0]).finish(HandlerResult(201, lambda: CREATED))
+    lab.do(f"UPDATE idempotency_key SET {change}")
+    drop_partitions(lab, 1)
+    with role(lab, "server", *SERVING) as name:
+        alias = session_as(lab, name)
+        try:
+            with pytest.raises(refusal):
+                claim_through_the_service(settings, alias).abandon()
+        finally:
+            lab.end(alias)
 
 
 @pytest.mark.full
