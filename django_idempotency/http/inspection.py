@@ -163,13 +163,23 @@ def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
 def find_unsafe_methods(view: ViewInUse) -> set[str]:
     """Return the unsafe methods that a view takes: all of them, if it is a function without ``require_POST`` or so."""
     methods = set(UNSAFE_METHODS)
-    if getattr(view.cls, "http_method_names", None):
-        methods = {method for method, _, _ in find_handlers(view)}
+    if names := getattr(view.cls, "http_method_names", None):
+        allowed = {method for method in methods if method.lower() in names}
+        methods = allowed if _answers_in_dispatch(view) else {method for method, _, _ in find_handlers(view)}
     for layer in layers_of(view.callback):
         # Django's decorators keep the methods nowhere else.
         if isinstance(layer, FunctionType) and "request_method_list" in layer.__code__.co_freevars:
             methods &= set(getclosurevars(layer).nonlocals["request_method_list"])
     return methods
+
+
+def _answers_in_dispatch(view: ViewInUse) -> bool:
+    """Return ``True`` for a class with its own ``dispatch`` and no handlers, as for GraphQL, ``False`` otherwise."""
+    methods = set(View.http_method_names) - {"options"}  # Each view inherits that one.
+    if own_attribute(view.view, "actions") or any(hasattr(view.cls, method) for method in methods):
+        return False
+    package = dotted_path(getattr(view.cls, "dispatch", View.dispatch)).partition(".")[0]
+    return package not in {"django", "django_idempotency", "rest_framework"}
 
 
 def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
@@ -225,9 +235,15 @@ def _find_callbacks(resolver: Any, prefix: str = "", *, in_admin: bool = False) 
     for pattern in resolver.url_patterns:
         route = f"{prefix}{pattern.pattern}"
         if isinstance(pattern, URLResolver):
-            yield from _find_callbacks(pattern, route, in_admin=in_admin or pattern.app_name == "admin")
+            yield from _find_callbacks(pattern, route, in_admin=in_admin or _is_admin_site(pattern))
         elif isinstance(pattern, URLPattern):
             yield pattern.callback, route, in_admin
+
+
+def _is_admin_site(resolver: URLResolver) -> bool:
+    """Return ``True`` for the URLs of an ``AdminSite``, ``False`` otherwise. An API for staff may have its name too."""
+    # Each site has this URL. Its views cannot tell, because a project may have wrapped them.
+    return resolver.app_name == "admin" and any(route.endswith("jsi18n/") for _, route, _ in _find_callbacks(resolver))
 
 
 def _find_view(callback: Any) -> Any:

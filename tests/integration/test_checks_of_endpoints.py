@@ -162,6 +162,24 @@ def test_plain_views_are_listed_by_the_methods_that_they_take(settings):
     assert listed(protected=True) == ["POST /half/", "POST /protected/", "PUT /protected/"]
 
 
+def test_a_class_may_answer_in_its_dispatch(settings):
+    class GraphQL(View):
+        def dispatch(self, request):
+            return HttpResponse()
+
+    class Reading(GraphQL):
+        http_method_names = ("get",)
+
+    serve(settings, path("graphql/", GraphQL.as_view()), path("read/", Reading.as_view()), path("no/", View.as_view()))
+    assert listed(protected=False) == ["PATCH /graphql/", "POST /graphql/"]
+
+
+def test_urls_of_the_project_are_listed_even_if_their_app_is_called_admin(settings):
+    ours, nested_site = [path("refund/", Form.as_view())], [path("", include(admin.site.get_urls()))]
+    serve(settings, path("staff/", include((ours, "admin"), "staff")), path("admin/", include((nested_site, "admin"))))
+    assert listed(protected=False) == ["POST /staff/refund/"]
+
+
 def test_what_a_view_looks_up_later_is_not_looked_up_by_the_checks(settings):
     """Before the first ``migrate``, which runs them, there is no table for it."""
 
