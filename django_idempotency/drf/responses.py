@@ -57,8 +57,7 @@ def fill_placeholder(response: HttpResponseBase, replacement: HttpResponse) -> H
 def put_result(response: HttpResponseBase, sealed: HttpResponse) -> HttpResponseBase:
     """Replace the response of the view by the result of its operation, also for a middleware that renders it again."""
     if isinstance(response, Response):
-        response.exception = response.exception and sealed.status_code >= 400
-        response.content_type = sealed.get("Content-Type")
+        response.exception, response.content_type = sealed.status_code >= 400, sealed.get("Content-Type")
     return _keep_json(replace_result(response, sealed))
 
 

@@ -201,6 +201,7 @@ def test_a_decline_is_an_answer_like_any_other(site, pay, outside):
     put_up(site, viewset, three_lines(pay))
     first = site.send()
     assert (first.status_code, first.json()["declined"]) == (402, {"code": "no"})
+    assert first.exception, "as for its replay. An envelope would report a success."
     assert_replays(site.send(), first)
     assert len(outside.keys) == 1
 
