@@ -62,6 +62,7 @@ def put_result(response: HttpResponseBase, sealed: HttpResponse) -> HttpResponse
 
 
 def _keep_json(filled: Any) -> HttpResponseBase:
+    """Give a response whose content was replaced a renderer for JSON, unless it has one."""
     renderer = getattr(filled, "accepted_renderer", None)
     if renderer is not None and filled.content and "json" not in str(renderer.media_type):
         # The content is JSON, whatever the client has asked for, and a middleware may render its data again.
@@ -116,7 +117,7 @@ def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRen
 def _render_representation(response: Any, renderer: Any) -> HttpResponse:
     body = renderer.render(response.data, renderer.media_type, {**response.renderer_context, "response": response})
     result = HttpResponse(body, status=response.status_code, content_type=renderer.media_type)
-    vars(result)["exception"] = response.exception
+    vars(result)["exception"] = response.exception  # capture() notes it for the replay.
     for name, value in response.items():
         if name.lower() != "content-type":
             result[name] = value

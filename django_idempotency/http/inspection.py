@@ -241,8 +241,8 @@ def _find_callbacks(resolver: Any, prefix: str = "", *, in_admin: bool = False) 
 
 
 def _is_admin_site(resolver: URLResolver) -> bool:
-    """Return ``True`` for the URLs of an ``AdminSite``, ``False`` otherwise. An API for staff may have its name too."""
-    # Each site has this URL. Its views cannot tell, because a project may have wrapped them.
+    """Return ``True`` for the URLs of an ``AdminSite``, ``False`` otherwise."""
+    # An API for staff may be called "admin" too, and a project may wrap the views of a site. So look for this URL.
     return resolver.app_name == "admin" and any(route.endswith("jsi18n/") for _, route, _ in _find_callbacks(resolver))
 
 

@@ -777,7 +777,7 @@ def test_a_refusal_after_the_end_gives_way_to_the_answer(site, way, pay, refusal
 
 @pytest.mark.wide
 @pytest.mark.parametrize("refusal", [ValidationError, BadRequest])
-def test_a_middleware_sees_nothing_of_the_refusal_that_gave_way(site, settings, pay, refusal):
+def test_an_envelope_does_not_take_that_answer_for_the_refusal(site, settings, pay, refusal):
     """It would report a payment as failed, or send its JSON as HTML."""
 
     def handler(call):
