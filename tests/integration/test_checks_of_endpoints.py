@@ -174,6 +174,16 @@ def test_a_class_may_answer_in_its_dispatch(settings):
     assert listed(protected=False) == ["PATCH /graphql/", "POST /graphql/"]
 
 
+def test_but_if_it_has_handlers_only_those_count(settings):
+    class Logging:
+        def dispatch(self, request, **kwargs):
+            return super().dispatch(request, **kwargs)
+
+    page = type("Page", (Logging, TemplateView), {})
+    serve(settings, path("page/", page.as_view()), bare=type("Accounts", (Logging, Bare), {}))
+    assert listed(protected=False) == ["POST /api/bare/", "PATCH /api/bare/<pk>/"]
+
+
 def test_urls_of_the_project_are_listed_even_if_their_app_is_called_admin(settings):
     ours, nested_site = [path("refund/", Form.as_view())], [path("", include(admin.site.get_urls()))]
     serve(settings, path("staff/", include((ours, "admin"), "staff")), path("admin/", include((nested_site, "admin"))))
