@@ -105,7 +105,7 @@ class TransactionalClaim(Claim):
 
     def _notice_trouble(self) -> None:
         """Call this after the view, and before a rollback, which makes Django forget that there were errors."""
-        self.transactions.take_back()
+        self.transactions.undo_replacements()
         for connection in self.transactions.connections:
             restore(connection)
             self._trouble = self._trouble.and_on(connection)

@@ -158,10 +158,10 @@ class RequestTransactions:
             if atomic is not None and atomic not in connections[alias].atomic_blocks:
                 _enter_again(atomic, connections[alias])
 
-    def take_back(self) -> None:
-        """Call :meth:`Block.take_back` for each transaction."""
+    def undo_replacements(self) -> None:
+        """Call :meth:`Block.undo_replacement` for each transaction."""
         for block in self._blocks.values():
-            block.take_back()
+            block.undo_replacement()
 
     def all_end_with(self, block: Block) -> bool:
         """Return ``True`` if all open transactions end with the COMMIT of this block, ``False`` otherwise."""
@@ -306,7 +306,7 @@ class Block:
         self.front: SentSavepoint | None = None
         """See ``RequestTransactions.keep_front``."""
 
-    def take_back(self) -> None:
+    def undo_replacement(self) -> None:
         """Put this block back if the view has tried to commit by ending it and opening another one.
 
         Django has only released our savepoint then, and has set a new one. Unless that is dropped, the end of this
