@@ -15,7 +15,7 @@ from django.db import OperationalError, connections, transaction
 from django.http import StreamingHttpResponse
 from django.utils import timezone
 from psycopg.errors import QueryCanceled
-from rest_framework.exceptions import Throttled, ValidationError
+from rest_framework.exceptions import AuthenticationFailed, Throttled, ValidationError
 from rest_framework.renderers import BrowsableAPIRenderer, JSONRenderer
 from rest_framework.response import Response
 from rest_framework.views import exception_handler
@@ -792,14 +792,17 @@ def test_an_envelope_does_not_take_that_answer_for_the_refusal(site, settings, p
 
 
 @pytest.mark.wide
-def test_that_answer_does_not_ask_for_a_retry_as_the_refusal_did(site, pay):
+@pytest.mark.parametrize(
+    ("refusal", "header"), [(Throttled(wait=30), "Retry-After"), (AuthenticationFailed(), "WWW-Authenticate")]
+)
+def test_that_answer_does_not_ask_for_a_retry_as_the_refusal_did(site, pay, refusal, header):
     def handler(call):
         pay(amount=1)
-        raise Throttled(wait=30)
+        raise refusal
 
-    put_up(site, viewset, handler)
+    site.add(viewset(handler, {"mode": IdempotencyMode.PHASED}, get_authenticate_header=lambda *_: "Bearer"))
     first = site.send()
-    assert (first.status_code, first.get("Retry-After")) == (201, None)
+    assert (first.status_code, first.get(header)) == (201, None)
 
 
 @pytest.mark.wide

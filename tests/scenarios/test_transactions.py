@@ -1131,6 +1131,16 @@ class TestLockedRow:
         assert (rows(), records()) == (0, 0)
 
 
+def after_login(view):
+    """Begin a new session in front of the view, as ``login()`` does."""
+
+    def logging_in(request):
+        request.session.cycle_key()
+        return view(request)
+
+    return logging_in
+
+
 @pytest.mark.wide
 class TestSessions:
     def test_what_a_view_writes_to_the_session_survives_a_release(self, site, settings):
@@ -1359,13 +1369,7 @@ class TestSessions:
     def test_one_that_is_undone_with_its_request_does_not_replace_the_refusal(self, site, settings, in_atomic_requests):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         in_atomic_requests()
-        view = function(Handling(raises(InProgress), answers()), {})
-
-        def logging_in(request):
-            request.session.cycle_key()
-            return view(request)
-
-        site.add(logging_in)
+        site.add(after_login(function(Handling(raises(InProgress), answers()), {})))
         assert problem(site.send()) == "in-progress"
         assert site.send().status_code == 201
 
@@ -1374,13 +1378,7 @@ class TestSessions:
     def test_nor_the_replay_while_a_partition_is_missing(self, site, settings, in_atomic_requests, monkeypatch):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         in_atomic_requests()
-        view = function(Handling(answers()), {})
-
-        def logging_in(request):
-            request.session.cycle_key()
-            return view(request)
-
-        site.add(logging_in)
+        site.add(after_login(function(Handling(answers()), {})))
         first = site.send()
         monkeypatch.setattr(coverage, "is_covered", Mock(return_value=False))
         monkeypatch.setattr(coverage, "make_in_emergency", Mock(side_effect=StoreUnavailable("no right to create it")))
@@ -1451,13 +1449,7 @@ class TestSessions:
         settings.DATABASE_ROUTERS = [
             SimpleNamespace(db_for_read=lambda model, **_: other if model is Session else None)
         ]
-        view = function(Handling(answers()), {})
-
-        def logging_in(request):
-            request.session.cycle_key()
-            return view(request)
-
-        site.add(logging_in)
+        site.add(after_login(function(Handling(answers()), {})))
         assert ["sessionid" in site.send().cookies for _ in range(2)] == [True, True]
 
     def test_one_that_a_view_ends_stays_ended(self, site):
