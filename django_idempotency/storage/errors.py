@@ -32,6 +32,8 @@ def _message(error: BaseException) -> str:
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections
+    1041: "08004",  # the server has no memory for another session
+    1043: "08004",  # the handshake has failed
     1045: "08004",  # access denied
     1053: "57P01",  # the server is shut down
     1129: "08004",  # the host is blocked
@@ -40,6 +42,8 @@ _STATES = {
     1142: "42501",  # a right on the table is missing
     1143: "42501",
     1146: "42P01",  # the table is missing
+    1159: "08006",  # the server has waited too long for the client
+    1184: "08004",  # the server has ended a new session, as when init_connect fails
     1203: "08004",  # too many connections of this user
     1205: "55P03",
     1213: "40P01",

@@ -36,8 +36,18 @@ def test_odyssey_ends_a_session_that_finds_its_pool_busy_and_the_server_sees_not
 
 
 @pytest.mark.wide
-def test_mariadb_refuses_a_session_for_which_it_cannot_start_a_thread():
-    assert is_out_of_reach(caused(OperationalError(), Exception(1135, "Can't create a new thread (errno 11)")))
+@pytest.mark.parametrize(
+    "error",
+    [
+        (1041, "Out of memory."),
+        (1043, "Bad handshake"),
+        (1135, "Can't create a new thread (errno 11)"),
+        (1159, "Got timeout reading communication packets"),
+        (1184, "Aborted connection 8 to db: 'shop' user: 'shop' host: 'localhost' (init_connect command failed)"),
+    ],
+)
+def test_mariadb_is_out_of_reach_if_it_cannot_set_up_a_session(error):
+    assert is_out_of_reach(caused(OperationalError(), Exception(*error)))
 
 
 def test_an_error_of_the_project_is_not_inspected():
