@@ -19,7 +19,7 @@ from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..core.request_outcomes import RequestOutcome
 from ..signals import report
 from ..storage.errors import may_pass
-from ..storage.round_trips import Savepoint, SentSavepoint, takes_several
+from ..storage.round_trips import Savepoint, SentSavepoint, is_sent, takes_several
 from ..storage.transactions import (
     cannot_commit,
     check_constraints,
@@ -307,14 +307,15 @@ class Block:
         """See ``RequestTransactions.keep_front``."""
 
     def undo_replacement(self) -> None:
-        """Put this block back if the view has tried to commit by ending it and opening another one.
+        """Put this block back if the view has tried to commit by ending it, and perhaps by opening one again.
 
-        Django has only released our savepoint then, and has set a new one. Unless that is dropped, the end of this
-        block releases it, and the transaction stays open.
+        Django has only released our savepoint then. Its lists of blocks and of savepoints no longer match, so the
+        transaction would stay open for all later requests.
         """
         blocks, savepoints = self.connection.atomic_blocks, self.connection.savepoint_ids
-        if len(blocks) == self._depth and blocks[-1] is not self.atomic and len(savepoints) > self._savepoints:
-            blocks[-1] = self.atomic
+        has_new_savepoint = not all(map(is_sent, savepoints[self._savepoints :]))
+        if self.connection.in_atomic_block and not self.inner and (has_new_savepoint or len(blocks) < self._depth):
+            blocks[self._depth - 1 :] = [self.atomic]
             del savepoints[self._savepoints :]
 
     def leave_front(self, *, rolling_back: bool) -> bool:

@@ -24,6 +24,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .transactions import IDLE, IN_ERROR, IN_TRANSACTION, finding_savepoint
 
+_SENT = "idempotency_"
+"""The id of each ``SentSavepoint`` begins with this."""
+
 
 class SentSavepoint:
     """A savepoint that is sent with another statement: put ``statement`` behind it, then call ``enter``."""
@@ -35,7 +38,7 @@ class SentSavepoint:
         self._connection = connection
         # No open savepoint may have this id, and no hook that waits may have been registered under it. Apart from that,
         # it is nearly always the same, because the driver caches what it knows of a statement by its text.
-        self._id = f"idempotency_{len(connection.savepoint_ids)}_{len(connection.run_on_commit)}"
+        self._id = f"{_SENT}{len(connection.savepoint_ids)}_{len(connection.run_on_commit)}"
         self.statement: str = connection.ops.savepoint_create_sql(self._id)
 
     def send(self) -> None:
@@ -60,11 +63,16 @@ class NestedSavepoint:
     """A nested ``atomic`` with the same methods. It takes a round trip of its own."""
 
     statement: str | None = None
-    blocks = 1
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
         self._atomic: transaction.Atomic | None = None
+        self._outer_blocks = len(connection.atomic_blocks)
+
+    @property
+    def blocks(self) -> int:
+        """One, or none if the view has tried to commit by ending the innermost block."""
+        return 1 if len(self._connection.atomic_blocks) > self._outer_blocks else 0
 
     def enter(self) -> None:
         atomic = transaction.atomic(using=self._connection.alias)
@@ -87,7 +95,7 @@ class NestedSavepoint:
 
     def _exit(self, reason: BaseException | None) -> None:
         atomic, self._atomic = self._atomic, None
-        if atomic is not None:
+        if atomic is not None and self.blocks:
             atomic.__exit__(type(reason) if reason else None, reason, None)
 
 
@@ -102,6 +110,11 @@ def savepoint_on(connection: BaseDatabaseWrapper) -> Savepoint:
     """Return the savepoint that takes the fewest round trips on this connection."""
     has_names = hasattr(connection, "run_on_commit") and hasattr(connection, "savepoint_ids")
     return SentSavepoint(connection) if has_names and takes_several(connection) else NestedSavepoint(connection)
+
+
+def is_sent(savepoint_id: str | None) -> bool:
+    """Return ``True`` for the id of a ``SentSavepoint``, ``False`` for that of an ``atomic()`` block."""
+    return savepoint_id is not None and savepoint_id.startswith(_SENT)
 
 
 def count_savepoints(connection: BaseDatabaseWrapper) -> int:

@@ -70,12 +70,12 @@ def tells_blocks(call):
     return Reply(200, sorted(alias for alias in connections if connections[alias].in_atomic_block))
 
 
-def commits_early(status):
+def commits_early(status, open_again=transaction.atomic):
     """Some views commit in their middle like this."""
 
     def handle(call):
-        block = transaction.atomic()
-        block.__exit__(None, None, None)
+        block = open_again()
+        transaction.atomic().__exit__(None, None, None)
         block.__enter__()
         return answers(status)(call)
 
@@ -144,6 +144,27 @@ class TestAtomicRequests:
         in_atomic_requests()
         site.add(viewset(commits_early(201), {"mode": mode}))
         assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
+
+    @pytest.mark.wide
+    def test_also_if_it_opens_the_same_block_again(self, site, in_atomic_requests):
+        in_atomic_requests()
+        site.add(viewset(commits_early(201, lambda: connection.atomic_blocks[-1]), {}))
+        assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
+
+    @pytest.mark.wide
+    @pytest.mark.parametrize("has_wrapper", [False, True])  # With one, the savepoint of the claim is a block.
+    def test_also_if_it_opens_none(self, site, in_atomic_requests, has_wrapper):
+        in_atomic_requests()
+        site.add(viewset(commits_early(201, contextlib.nullcontext), {}))
+        wrapper = connection.execute_wrapper(lambda execute, *query: execute(*query))
+        with wrapper if has_wrapper else contextlib.nullcontext():
+            assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
+
+    @pytest.mark.wide
+    def test_in_leased_mode_that_commits_and_leaves_no_block_behind(self, site, in_atomic_requests):
+        in_atomic_requests()
+        site.add(viewset(commits_early(503, contextlib.nullcontext), {"mode": IdempotencyMode.LEASED}))
+        assert (site.send().status_code, connection.atomic_blocks, rows()) == (503, [], 1)
 
     @pytest.mark.wide
     def test_also_if_that_key_is_released(self, site, in_atomic_requests):
@@ -795,6 +816,7 @@ class TestUndoing:
         def handler(error, context):
             with contextlib.suppress(LookupError), transaction.atomic(savepoint=False):
                 effect("half of an audit")
+                transaction.on_commit(lambda: effect("its task"))
                 raise LookupError
             return exception_handler(error, context)
 
