@@ -115,6 +115,7 @@ class _UnreadBody:
         in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
         file = _KeptBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
         before, self._request._stream = self._request._stream, self.source  # noqa: SLF001
+        was_started = getattr(self._request, "_read_started", False)
         try:
             self._copy_to(file)
         except BaseException:
@@ -128,6 +129,8 @@ class _UnreadBody:
         file.seek(0)
         # A view may have put a wrapper around this object, such as to unpack gzip. It goes on reading through that.
         self._request._stream = file if before is self else before  # noqa: SLF001
+        # Code that reads the stream directly may put its bytes back. If they looked read, the view would get no data.
+        self._request._read_started = was_started  # noqa: SLF001
         self._request.close = partial(_close_both, file, self._request.close)
         return file
 
@@ -301,13 +304,15 @@ def _rewind_own(request: HttpRequest, seen: Any) -> None:
 
 
 def _rewind(request: Any, *, is_parsed: bool) -> None:
-    if getattr(request, "_read_started", False) and _is_file(request._stream):  # noqa: SLF001
-        if request._stream.closed:  # noqa: SLF001
+    stream: Any = getattr(request, "_stream", None)
+    is_moved = isinstance(stream, _KeptBody) and (stream.closed or stream.tell())  # perhaps by a copy of the request
+    if is_moved or (getattr(request, "_read_started", False) and _is_file(stream)):
+        if stream.closed:
             raise ImproperlyConfigured(
                 "The request body was closed before it could be compared. Look for a parser that closes its stream, as "
                 "xml.sax does, and let it parse io.BytesIO(stream.read()) instead."
             )
-        request._stream.seek(0)  # noqa: SLF001
+        stream.seek(0)
         # The REST framework must go on reading request.body, which a middleware may have replaced.
         request._read_started = is_parsed or hasattr(request, "_body")  # noqa: SLF001
 

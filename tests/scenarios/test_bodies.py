@@ -149,6 +149,15 @@ class TestWhoReadsIt:
         assert site.send(body=gzip.compress(b"x" * 100_005), **upload).json() == 100_000
         assert problem(site.send(body=gzip.compress(b"x" * 100_004 + b"y"), **upload)) == "key-reused"
 
+    @pytest.mark.wide
+    def test_the_view_after_a_permission_has_put_the_bytes_back(self, site):
+        def check_permissions(view, request):
+            request._request._stream = io.BytesIO(request._request._stream.read())
+            assert request.data == {"amount": 1}
+
+        site.add(viewset(lambda call: Reply(201, call.request.data), {}, check_permissions=check_permissions))
+        assert site.send(body={"amount": 1}).json() == {"amount": 1}
+
     def test_nobody_after_a_parser_has_closed_it_and_the_error_says_so(self, site):
         def parse_and_close(view, request):
             with closing(request.stream) as stream:

@@ -301,6 +301,15 @@ def test_a_view_goes_on_where_it_was_in_a_wrapper_that_it_has_put_around_the_str
     assert list(request) == [b"b\n"]
 
 
+@pytest.mark.wide
+def test_a_scope_gets_the_body_that_a_copy_of_the_request_has_read():
+    request = post(b"[1, 2]")
+    keep_readable(request)
+    copy.copy(request).read()
+    with lend_body(request, request):
+        assert request.read() == b"[1, 2]"
+
+
 def test_a_copy_of_the_request_may_read_the_body_first():
     for make in (lambda: upload([("a", "1")]), lambda: post(b"a=1", FORM)):
         request = make()
