@@ -314,9 +314,12 @@ class Block:
         """
         blocks, savepoints = self.connection.atomic_blocks, self.connection.savepoint_ids
         has_new_savepoint = not all(map(is_sent, savepoints[self._savepoints :]))
-        if self.connection.in_atomic_block and not self.inner and (has_new_savepoint or len(blocks) < self._depth):
+        is_missing = len(blocks) < self._depth
+        if self.connection.in_atomic_block and not self.inner and (has_new_savepoint or is_missing):
             blocks[self._depth - 1 :] = [self.atomic]
             del savepoints[self._savepoints :]
+            # The view may have ended a block of its own twice, and so have undone writes that it takes for committed.
+            self.connection.needs_rollback |= is_missing
 
     def leave_front(self, *, rolling_back: bool) -> bool:
         """End the savepoint of ``front``. Return ``True`` if the rest of the transaction is left to Django."""

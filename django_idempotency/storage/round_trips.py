@@ -63,16 +63,12 @@ class NestedSavepoint:
     """A nested ``atomic`` with the same methods. It takes a round trip of its own."""
 
     statement: str | None = None
+    blocks = 1
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
         self._atomic: transaction.Atomic | None = None
         self._outer_blocks = len(connection.atomic_blocks)
-
-    @property
-    def blocks(self) -> int:
-        """One, or none if the view has tried to commit by ending the innermost block."""
-        return 1 if len(self._connection.atomic_blocks) > self._outer_blocks else 0
 
     def enter(self) -> None:
         atomic = transaction.atomic(using=self._connection.alias)
@@ -95,7 +91,8 @@ class NestedSavepoint:
 
     def _exit(self, reason: BaseException | None) -> None:
         atomic, self._atomic = self._atomic, None
-        if atomic is not None and self.blocks:
+        # If the view has ended this block by hand, Django would end the one around it.
+        if atomic is not None and len(self._connection.atomic_blocks) > self._outer_blocks:
             atomic.__exit__(type(reason) if reason else None, reason, None)
 
 

@@ -153,12 +153,19 @@ class TestAtomicRequests:
 
     @pytest.mark.wide
     @pytest.mark.parametrize("has_wrapper", [False, True])  # With one, the savepoint of the claim is a block.
-    def test_also_if_it_opens_none(self, site, in_atomic_requests, has_wrapper):
+    def test_if_it_opens_none_no_success_is_sent(self, site, in_atomic_requests, has_wrapper):
+        def end_once_too_often(call):
+            with transaction.atomic():
+                effect()
+            transaction.atomic().__exit__(LookupError, LookupError(), None)
+            return Reply(201)
+
         in_atomic_requests()
-        site.add(viewset(commits_early(201, contextlib.nullcontext), {}))
+        site.add(viewset(Handling(end_once_too_often, answers()), {}, check_permissions=lambda *_: effect("PIN")))
         wrapper = connection.execute_wrapper(lambda execute, *query: execute(*query))
         with wrapper if has_wrapper else contextlib.nullcontext():
-            assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
+            assert (problem(site.send()), connection.in_atomic_block) == ("broken-transaction", False)
+        assert site.send().status_code == 201
 
     @pytest.mark.wide
     def test_in_leased_mode_that_commits_and_leaves_no_block_behind(self, site, in_atomic_requests):
