@@ -26,7 +26,7 @@ __all__ = ["by_credential", "by_user", "name_user"]
 
 logger = logging.getLogger("django_idempotency")
 
-_NOBODY = frozenset({"", "None", "0"})
+_NOBODY = frozenset({"", "b''", "None", "0"})
 """The primary keys, as text, of users that were made from a token without an id. All of them would be one caller."""
 
 

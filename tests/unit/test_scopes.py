@@ -163,6 +163,7 @@ def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
         User(pk=""),
         User(pk=Now()),
         token_user(""),
+        token_user(b""),
         token_user("None"),
         token_user((1, None)),
         token_user({}),
