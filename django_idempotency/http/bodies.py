@@ -170,9 +170,16 @@ def keep_readable(request: HttpRequest) -> None:
     """Let the body be read more than once from now on. This reads nothing yet."""
     stream = getattr(request, "_stream", None)
     is_kept = stream is None or isinstance(stream, _UnreadBody) or _is_file(stream)
-    if not is_kept and not getattr(request, "_read_started", False):
+    if not is_kept and not _is_started(request):
         unread: Any = _UnreadBody(request, stream)
         request._stream = unread  # noqa: SLF001
+
+
+def _is_started(request: HttpRequest) -> bool:
+    """Return ``True`` if the body has been read, also directly from the stream or by a copy of the request."""
+    kept = request.META.get("wsgi.input")
+    is_moved = isinstance(kept, _KeptBody) and (kept.closed or kept.tell() > 0)
+    return is_moved or getattr(request, "_read_started", False)
 
 
 def stop_keeping(request: HttpRequest) -> None:
@@ -304,15 +311,13 @@ def _rewind_own(request: HttpRequest, seen: Any) -> None:
 
 
 def _rewind(request: Any, *, is_parsed: bool) -> None:
-    stream: Any = getattr(request, "_stream", None)
-    is_moved = isinstance(stream, _KeptBody) and (stream.closed or stream.tell())  # perhaps by a copy of the request
-    if is_moved or (getattr(request, "_read_started", False) and _is_file(stream)):
-        if stream.closed:
+    if _is_started(request) and _is_file(request._stream):  # noqa: SLF001
+        if request._stream.closed:  # noqa: SLF001
             raise ImproperlyConfigured(
                 "The request body was closed before it could be compared. Look for a parser that closes its stream, as "
                 "xml.sax does, and let it parse io.BytesIO(stream.read()) instead."
             )
-        stream.seek(0)
+        request._stream.seek(0)  # noqa: SLF001
         # The REST framework must go on reading request.body, which a middleware may have replaced.
         request._read_started = is_parsed or hasattr(request, "_body")  # noqa: SLF001
 

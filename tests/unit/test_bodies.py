@@ -63,11 +63,16 @@ def test_a_large_body_is_gone_when_the_request_is_closed():
     assert file.closed
 
 
+def class_of_only(file):
+    """Return a class that gives this file instead of a new one."""
+    return type("Kept", (), {"__new__": lambda cls, **_: file})
+
+
 @pytest.mark.wide
 def test_so_is_one_that_breaks_off(monkeypatch):
     file, request = io.BytesIO(), post(b"0123456789", "application/octet-stream")
     request._stream = LimitedStream(io.BytesIO(b"01234"), 10)
-    monkeypatch.setattr(bodies, "_KeptBody", lambda **_: file)
+    monkeypatch.setattr(bodies, "_KeptBody", class_of_only(file))
     with pytest.raises(MalformedBody):
         read_body(request)
     assert file.closed
@@ -77,7 +82,7 @@ def test_so_is_one_that_breaks_off(monkeypatch):
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a device that is always full")
 def test_so_is_one_that_fills_the_disk(monkeypatch):
     file = Path("/dev/full").open("wb")  # noqa: SIM115 - The package must close it.
-    monkeypatch.setattr(bodies, "_KeptBody", lambda **_: file)
+    monkeypatch.setattr(bodies, "_KeptBody", class_of_only(file))
     with pytest.raises(RuntimeError, match="could not be kept"):
         read_body(post(b"less than its buffer holds", "application/octet-stream"))
     assert file.closed
@@ -299,6 +304,15 @@ def test_a_view_goes_on_where_it_was_in_a_wrapper_that_it_has_put_around_the_str
     assert request.readline() == b"a\n"
     assert read_body(request) == read_body(post(b"a\nb\nc\n", "text/csv"))
     assert list(request) == [b"b\n"]
+
+
+@pytest.mark.wide
+def test_what_was_read_directly_from_such_a_wrapper_is_compared_too():
+    request = post(b"ann\n100", "text/csv")
+    keep_readable(request)
+    request._stream = LimitedStream(request._stream, 100)
+    request._stream.readline()
+    assert read_body(request) == read_body(post(b"ann\n100", "text/csv"))
 
 
 @pytest.mark.wide
