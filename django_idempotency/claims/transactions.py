@@ -312,13 +312,16 @@ class Block:
         Django has only released our savepoint then. Its lists of blocks and of savepoints no longer match, so the
         transaction would stay open for all later requests.
         """
-        blocks, savepoints = self.connection.atomic_blocks, self.connection.savepoint_ids
+        blocks = self.connection.atomic_blocks
+        savepoints: list[Any] = self.connection.savepoint_ids
         has_new_savepoint = not all(map(is_sent, savepoints[self._savepoints :]))
-        is_missing = len(blocks) < self._depth
+        is_missing = len(blocks) == self._depth - 1
         if self.connection.in_atomic_block and not self.inner and (has_new_savepoint or is_missing):
             blocks[self._depth - 1 :] = [self.atomic]
             del savepoints[self._savepoints :]
-            # The view may have ended a block of its own twice, and so have undone writes that it takes for committed.
+            # If our block has lost its own savepoint, None makes Django roll back the block around it.
+            savepoints += [None] * (self._savepoints - len(savepoints))
+            # The view may have rolled back to our savepoint by mistake, so its writes may be lost.
             self.connection.needs_rollback |= is_missing
 
     def leave_front(self, *, rolling_back: bool) -> bool:

@@ -75,7 +75,13 @@ class NestedSavepoint:
         atomic.__enter__()
         self._atomic = atomic  # Not earlier: to leave a block that was never entered would end the one around it.
 
+    @property
+    def _is_open(self) -> bool:
+        """``False`` if the view has ended this block by hand. To end it again would end the one around it."""
+        return len(self._connection.atomic_blocks) > self._outer_blocks
+
     def undo(self) -> None:
+        self._connection.needs_rollback |= not self._is_open
         self._exit(_Undone())
         self.enter()
         # If the rollback fails, Django marks the transaction. The mark must stay if a wrapper is the cause, or the
@@ -91,8 +97,7 @@ class NestedSavepoint:
 
     def _exit(self, reason: BaseException | None) -> None:
         atomic, self._atomic = self._atomic, None
-        # If the view has ended this block by hand, Django would end the one around it.
-        if atomic is not None and len(self._connection.atomic_blocks) > self._outer_blocks:
+        if atomic is not None and self._is_open:
             atomic.__exit__(type(reason) if reason else None, reason, None)
 
 

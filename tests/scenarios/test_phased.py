@@ -795,7 +795,7 @@ def test_an_envelope_does_not_take_that_answer_for_the_refusal(site, settings, p
 @pytest.mark.parametrize(
     ("refusal", "header"), [(Throttled(wait=30), "Retry-After"), (AuthenticationFailed(), "WWW-Authenticate")]
 )
-def test_that_answer_does_not_ask_for_a_retry_as_the_refusal_did(site, pay, refusal, header):
+def test_that_answer_drops_the_headers_by_which_the_refusal_asked_for_a_retry(site, pay, refusal, header):
     def handler(call):
         pay(amount=1)
         raise refusal

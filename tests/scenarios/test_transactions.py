@@ -37,8 +37,9 @@ from rest_framework.views import APIView, exception_handler
 from django_idempotency import IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.claims import claim as claims
 from django_idempotency.claims.claim import Claim
-from django_idempotency.core.errors import Held, InProgress, StoreUnavailable
+from django_idempotency.core.errors import BrokenTransaction, Held, InProgress, StoreUnavailable
 from django_idempotency.drf import IdempotencyMixin, idempotent
+from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
@@ -153,7 +154,7 @@ class TestAtomicRequests:
 
     @pytest.mark.wide
     @pytest.mark.parametrize("has_wrapper", [False, True])  # With one, the savepoint of the claim is a block.
-    def test_if_it_opens_none_no_success_is_sent(self, site, in_atomic_requests, has_wrapper):
+    def test_if_it_opens_none_atomic_mode_sends_no_success(self, site, in_atomic_requests, has_wrapper):
         def end_once_too_often(call):
             with transaction.atomic():
                 effect()
@@ -168,7 +169,36 @@ class TestAtomicRequests:
         assert site.send().status_code == 201
 
     @pytest.mark.wide
-    def test_in_leased_mode_that_commits_and_leaves_no_block_behind(self, site, in_atomic_requests):
+    def test_nor_does_it_keep_the_writes_of_a_raised_refusal(self, site, in_atomic_requests):
+        def refuse(call):
+            commits_early(201, contextlib.nullcontext)(call)
+            raise api_exception(402)
+
+        in_atomic_requests()
+        site.add(viewset(refuse, {}))
+        with connection.execute_wrapper(lambda execute, *query: execute(*query)):
+            site.send()
+        assert (rows(), records(), connection.in_atomic_block) == (0, 0, False)
+
+    @pytest.mark.wide
+    def test_nor_the_success_of_a_view_whose_function_has_ended_its_blocks(self, site):
+        @once(key=lambda: "1", name="ends_its_blocks", mode=IdempotencyMode.ATOMIC)
+        def end_blocks():
+            for _ in range(2):
+                transaction.atomic().__exit__(None, None, None)
+
+        def handle(call):
+            effect()
+            with contextlib.suppress(BrokenTransaction):
+                end_blocks()
+            return Reply(201)
+
+        site.add(viewset(handle, {}))
+        with connection.execute_wrapper(lambda execute, *query: execute(*query)):
+            assert (problem(site.send()), connection.atomic_blocks) == ("broken-transaction", [])
+
+    @pytest.mark.wide
+    def test_leased_mode_lets_it_commit_and_leaves_no_block_behind(self, site, in_atomic_requests):
         in_atomic_requests()
         site.add(viewset(commits_early(503, contextlib.nullcontext), {"mode": IdempotencyMode.LEASED}))
         assert (site.send().status_code, connection.atomic_blocks, rows()) == (503, [], 1)
