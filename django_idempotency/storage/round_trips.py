@@ -68,17 +68,18 @@ class NestedSavepoint:
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
         self._atomic: transaction.Atomic | None = None
-        self._outer_blocks = len(connection.atomic_blocks)
+        self._depth = 0
 
     def enter(self) -> None:
         atomic = transaction.atomic(using=self._connection.alias)
         atomic.__enter__()
         self._atomic = atomic  # Not earlier: to leave a block that was never entered would end the one around it.
+        self._depth = len(self._connection.atomic_blocks)
 
     @property
     def _is_open(self) -> bool:
         """``False`` if the view has ended this block by hand. To end it again would end the one around it."""
-        return len(self._connection.atomic_blocks) > self._outer_blocks
+        return len(self._connection.atomic_blocks) >= self._depth
 
     def undo(self) -> None:
         self._connection.needs_rollback |= not self._is_open
