@@ -156,7 +156,8 @@ class TestWhoReadsIt:
             assert request.data == {"amount": 1}
 
         site.add(viewset(lambda call: Reply(201, call.request.data), {}, check_permissions=check_permissions))
-        assert site.send(body={"amount": 1}).json() == {"amount": 1}
+        first, again = (site.send(body={"amount": 1}) for _ in range(2))
+        assert (first.json(), again.headers[REPLAYED]) == ({"amount": 1}, "true")
 
     def test_nobody_after_a_parser_has_closed_it_and_the_error_says_so(self, site):
         def parse_and_close(view, request):

@@ -83,6 +83,11 @@ def commits_early(status, open_again=transaction.atomic):
     return handle
 
 
+def nesting_savepoints():
+    """With a wrapper around the queries, the savepoint of a claim is an ``atomic()`` block."""
+    return connection.execute_wrapper(lambda execute, *query: execute(*query))
+
+
 class AskingMiddleware(SessionMiddleware):
     """As that of django-hijack, it asks for the session after the view."""
 
@@ -150,10 +155,10 @@ class TestAtomicRequests:
     def test_also_if_it_opens_the_same_block_again(self, site, in_atomic_requests):
         in_atomic_requests()
         site.add(viewset(commits_early(201, lambda: connection.atomic_blocks[-1]), {}))
-        assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
+        assert (site.send().status_code, connection.in_atomic_block, rows(), records()) == (201, False, 1, 1)
 
     @pytest.mark.wide
-    @pytest.mark.parametrize("has_wrapper", [False, True])  # With one, the savepoint of the claim is a block.
+    @pytest.mark.parametrize("has_wrapper", [False, True])
     def test_if_it_opens_none_atomic_mode_sends_no_success(self, site, in_atomic_requests, has_wrapper):
         def end_once_too_often(call):
             with transaction.atomic():
@@ -163,8 +168,7 @@ class TestAtomicRequests:
 
         in_atomic_requests()
         site.add(viewset(Handling(end_once_too_often, answers()), {}, check_permissions=lambda *_: effect("PIN")))
-        wrapper = connection.execute_wrapper(lambda execute, *query: execute(*query))
-        with wrapper if has_wrapper else contextlib.nullcontext():
+        with nesting_savepoints() if has_wrapper else contextlib.nullcontext():
             assert (problem(site.send()), connection.in_atomic_block) == ("broken-transaction", False)
         assert site.send().status_code == 201
 
@@ -176,7 +180,7 @@ class TestAtomicRequests:
 
         in_atomic_requests()
         site.add(viewset(refuse, {}))
-        with connection.execute_wrapper(lambda execute, *query: execute(*query)):
+        with nesting_savepoints():
             site.send()
         assert (rows(), records(), connection.in_atomic_block) == (0, 0, False)
 
@@ -194,14 +198,16 @@ class TestAtomicRequests:
             return Reply(201)
 
         site.add(viewset(handle, {}))
-        with connection.execute_wrapper(lambda execute, *query: execute(*query)):
+        with nesting_savepoints():
             assert (problem(site.send()), connection.atomic_blocks) == ("broken-transaction", [])
 
     @pytest.mark.wide
     def test_leased_mode_lets_it_commit_and_leaves_no_block_behind(self, site, in_atomic_requests):
         in_atomic_requests()
-        site.add(viewset(commits_early(503, contextlib.nullcontext), {"mode": IdempotencyMode.LEASED}))
+        handler = Handling(commits_early(503, contextlib.nullcontext), answers())
+        site.add(viewset(handler, {"mode": IdempotencyMode.LEASED}))
         assert (site.send().status_code, connection.atomic_blocks, rows()) == (503, [], 1)
+        assert (site.send().status_code, records()) == (201, 1)
 
     @pytest.mark.wide
     def test_also_if_that_key_is_released(self, site, in_atomic_requests):
