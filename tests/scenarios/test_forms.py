@@ -426,3 +426,25 @@ def test_the_errors_of_a_deleted_row_do_not_release_the_key(site):
     body = b"form-TOTAL_FORMS=1&form-INITIAL_FORMS=1&form-0-DELETE=on"
     first = site.send(body=body, content_type=FORM)
     assert_replays(site.send(body=body, content_type=FORM), first)
+
+
+@pytest.mark.wide
+def test_a_formset_that_refuses_a_deletion_leaves_the_key_free(site):
+    class Orders(forms.formset_factory(Order, can_delete=True)):
+        def clean(self):
+            if self.deleted_forms:
+                raise forms.ValidationError("This order is in use.")
+
+    def edit(request):
+        orders = Orders(request.POST)
+        if orders.is_valid():
+            effect()
+        return page(request, orders)
+
+    site.add(idempotent_view(endpoint="edit")(edit))
+    body = b"form-TOTAL_FORMS=1&form-INITIAL_FORMS=1&form-0-amount=10"
+    assert site.send(body=body + b"&form-0-DELETE=on", content_type=FORM).status_code == 200
+    assert (rows(), records()) == (0, 0)
+    first = site.send(body=body, content_type=FORM)
+    assert_replays(site.send(body=body, content_type=FORM), first)
+    assert rows() == 1
