@@ -306,7 +306,15 @@ def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
                 # The admin wraps its forms, and lists the errors of all of them.
                 yield bool(form)
             elif _is_validated(form, request) and not _is_deleted(form):
-                yield form.total_error_count() > 0 if _is_a(BaseFormSet, form) else bool(form.errors)
+                yield _has_errors(form, request)
+
+
+def _has_errors(form: Any, request: HttpRequest) -> bool:
+    if not _is_a(BaseFormSet, form):
+        return bool(form.errors)
+    # A formset does not count the errors of a row that was to be deleted, even if its clean() has refused that.
+    rows = (row for row in form.forms if _is_validated(row, request))
+    return form.total_error_count() > 0 or any(DELETION_FIELD_NAME in row.errors for row in rows)
 
 
 def _members(value: Any) -> Iterable[Any]:

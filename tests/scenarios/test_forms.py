@@ -429,11 +429,14 @@ def test_the_errors_of_a_deleted_row_do_not_release_the_key(site):
 
 
 @pytest.mark.wide
-def test_a_formset_that_refuses_a_deletion_leaves_the_key_free(site):
+@pytest.mark.parametrize("by", ["formset", "row"])
+def test_a_formset_that_refuses_a_deletion_leaves_the_key_free(site, by):
     class Orders(forms.formset_factory(Order, can_delete=True)):
         def clean(self):
-            if self.deleted_forms:
-                raise forms.ValidationError("This order is in use.")
+            for row in self.deleted_forms:
+                if by == "formset":
+                    raise forms.ValidationError("This order is in use.")
+                row.add_error("DELETE", "This order is in use.")
 
     def edit(request):
         orders = Orders(request.POST)
