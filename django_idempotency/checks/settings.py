@@ -70,6 +70,13 @@ def database(alias: str) -> Iterator[CheckMessage]:
             f"Transactions on {alias!r} begin as readers. If two requests claim keys at once, one of them gets 503.",
             "Set OPTIONS['transaction_mode'] to 'IMMEDIATE', so that they take turns.",
         )
+    if entry["ENGINE"].startswith("django_pg_real_pool"):
+        yield found(
+            "W060",
+            f"The engine of {alias!r} closes its connection after each transaction, which looks like an outage. Only "
+            "ATOMIC mode works there: in the other modes, a retry gets 503.",
+            "Use the engine 'django.db.backends.postgresql' with OPTIONS['pool'], or PgBouncer.",
+        )
     if not entry["AUTOCOMMIT"]:
         yield found(
             "E011",

@@ -246,6 +246,14 @@ class TestSettings:
         settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
         assert ids(check_settings()) == ({"W008"} if warned else set())
 
+    @pytest.mark.wide
+    def test_an_engine_that_closes_its_connection_after_each_transaction(self, settings, add_database, monkeypatch):
+        add_database()
+        settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
+        assert "W060" not in ids(check_settings())
+        monkeypatch.setitem(connections["other"].settings_dict, "ENGINE", "django_pg_real_pool")
+        assert "W060" in ids(check_settings())
+
     def test_a_database_without_autocommit(self, settings, add_database):
         add_database("manual", AUTOCOMMIT=False)
         settings.IDEMPOTENCY = {"DATABASES": ["manual"], "USING": "manual"}
