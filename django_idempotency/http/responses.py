@@ -340,7 +340,8 @@ def _is_validated(value: Any, request: HttpRequest) -> bool:
 
 def _is_deleted(form: Any) -> bool:
     """Return ``True`` for a row of a formset that is to be deleted. Its errors do not keep the others from saving."""
-    return _is_a(BaseForm, form) and bool(form.prefix and getattr(form, "cleaned_data", {}).get(DELETION_FIELD_NAME))
+    cleaned = getattr(form, "cleaned_data", None) if _is_a(BaseForm, form) and form.prefix else None
+    return isinstance(cleaned, dict) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
 
 
 def _is_a(kind: Any, value: Any) -> bool:

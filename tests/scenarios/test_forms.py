@@ -451,3 +451,20 @@ def test_a_formset_that_refuses_a_deletion_leaves_the_key_free(site, by):
     first = site.send(body=body, content_type=FORM)
     assert_replays(site.send(body=body, content_type=FORM), first)
     assert rows() == 1
+
+
+@pytest.mark.wide
+def test_a_form_may_clean_its_data_to_something_else_than_a_dictionary(site):
+    class Amount(Order):
+        def clean(self):
+            return self.cleaned_data["amount"]
+
+    def order(request):
+        form = Amount(request.POST, prefix="order")
+        assert form.is_valid()
+        return page(request, form)
+
+    site.add(idempotent_view(endpoint="order")(order))
+    first = site.send(body=b"order-amount=10", content_type=FORM)
+    assert first.status_code == 200
+    assert_replays(site.send(body=b"order-amount=10", content_type=FORM), first)
