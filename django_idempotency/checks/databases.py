@@ -13,6 +13,7 @@ from django.db.migrations.loader import MigrationLoader
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.wording import advise_to_migrate, in_seconds
+from ..models import IdempotencyKey
 from ..retention.intervals import alarming_reach, needed_reach
 from ..retention.partitions import read_reach
 from ..storage import inspection
@@ -101,12 +102,26 @@ def _pending(connection: BaseDatabaseWrapper) -> list[str]:
     try:
         with transaction.atomic(using=connection.alias):
             loader = MigrationLoader(connection)
+        # MariaDB and row-level security hide Django's table from a role without an error, as if it were empty.
+        if not loader.applied_migrations and not is_migrating() and _has_table_of_keys(connection.alias):
+            return []
     except DatabaseFailure as error:
         if sqlstate(error) == _NO_RIGHT:
             return []  # Serving needs no right on Django's own table. What follows finds out what is missing.
         raise
     leaves = loader.graph.leaf_nodes(_APP)
     return [".".join(leaf) for leaf in leaves if leaf not in loader.applied_migrations]
+
+
+def _has_table_of_keys(alias: str) -> bool:
+    try:
+        with transaction.atomic(using=alias):
+            IdempotencyKey.objects.using(alias).exists()
+    except DatabaseFailure as error:
+        if is_missing(error):
+            return False
+        raise
+    return True
 
 
 def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:

@@ -1680,6 +1680,11 @@ class TestDatabases:
         role(*OF_KEYS, *OF_COUNTS)
         assert "needs a policy of row-level security on idempotency_key." in text(of_database())
 
+    def test_row_level_security_that_hides_all_migrations(self, cursor, role):
+        cursor.execute("ALTER TABLE django_migrations ENABLE ROW LEVEL SECURITY")
+        role("ALL TABLES IN SCHEMA public")
+        assert of_database() == []
+
     def test_row_level_security_that_refuses_all_counts(self, cursor, role):
         cursor.execute("ALTER TABLE idempotency_outcome_count ENABLE ROW LEVEL SECURITY")
         role(*OF_KEYS, *OF_COUNTS)

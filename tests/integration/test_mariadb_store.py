@@ -326,6 +326,28 @@ def test_the_checks_notice_a_server_that_takes_no_writes_and_a_right_that_is_mis
     assert [fault.id for fault in faults] == ["django_idempotency.E033", "django_idempotency.E035"]
 
 
+@pytest.mark.wide
+def test_the_checks_need_no_right_on_the_table_of_migrations(backend, settings):
+    def check(alias):
+        settings.IDEMPOTENCY = {"DATABASES": (alias,)}
+        return [fault.id for fault in check_databases([alias])]
+
+    lab = backend.laboratory
+    owner, role = lab.session(), lab.database
+    of_keys, *of_counts = (
+        f"GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_{table} TO {role}"
+        for table in ("key", "outcome_count", "oldest_in_flight")
+    )
+    lab.do(f"CREATE USER {role}", *of_counts, alias=owner)
+    try:
+        serving = lab.session(USER=role, PASSWORD="")
+        assert check(serving) == ["django_idempotency.E035"]
+        lab.do(of_keys, alias=owner)
+        assert check(serving) == check(owner)
+    finally:
+        lab.do(f"DROP USER {role}", alias=owner)
+
+
 @pytest.mark.parametrize("options", ["PASSWORD EXPIRE", "ACCOUNT LOCK"])
 def test_a_server_that_refuses_the_account_is_out_of_reach(backend, options):
     """So a request gets 503, and a task is retried, as on PostgreSQL."""
