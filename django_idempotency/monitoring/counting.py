@@ -25,7 +25,7 @@ from ..conf import current
 from ..core.processes import per_process
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..signals import counted
-from ..storage.connecting import background_connection, background_round, close_idle
+from ..storage.connecting import background_connection, background_round
 from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
 from . import history
@@ -43,9 +43,6 @@ MOST_LINES = 10_000
 
 SECONDS_AT_EXIT = 5.0
 """How long the end of a process waits for the last write."""
-
-SECONDS_FOR_A_CONNECTION = 0.25
-"""If the last write takes longer, it may be waiting in a pooler for a connection that its own process holds."""
 
 
 class Tally:
@@ -102,11 +99,7 @@ class Tally:
     def close(self) -> None:
         """Let the thread write for the last time, and wait for it, but not for long: the database may hang."""
         self._stop.set()
-        if self._thread is None:
-            return
-        self._thread.join(SECONDS_FOR_A_CONNECTION)
-        if self._thread.is_alive():
-            close_idle()  # Not sooner: other hooks at the end of the process may still use their sessions.
+        if self._thread is not None:
             self._thread.join(SECONDS_AT_EXIT)
 
     def _run(self) -> None:

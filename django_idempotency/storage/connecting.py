@@ -44,13 +44,6 @@ def drop_lost_sessions() -> None:
             connection.close()
 
 
-def close_idle() -> None:
-    """Close the connections of this thread that are in no transaction."""
-    for connection in connections.all(initialized_only=True):
-        if connection.autocommit:  # atomic() switches it off too
-            connection.close()
-
-
 def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
     """Close a connection that ``error`` may have broken. Otherwise it stays, with what the project has set."""
     if not keeps_session(error):

@@ -12,7 +12,6 @@ from django.db.backends.signals import connection_created
 from django_idempotency.claims import renewal
 from django_idempotency.core.errors import StoreUnavailable, TransactionConflict
 from django_idempotency.functions import once
-from django_idempotency.models import OutcomeCount
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
@@ -107,32 +106,6 @@ def test_a_session_that_ends_at_the_commit_of_a_first_phase_asks_for_a_retry():
     connection.close()  # The next one leads to the pooler.
     with pytest.raises(TransactionConflict):
         pay(order=7)
-
-
-@pytest.mark.thorough
-def test_the_last_counts_do_not_wait_for_the_session_of_their_own_process(committed, tmp_path, monkeypatch):
-    """A server replaces a worker only after it has ended, so requests would wait too."""
-    if connection.vendor != "postgresql":
-        pytest.skip("needs PgBouncer")
-    with pgbouncer(tmp_path, size=1, mode="session") as port:
-        monkeypatch.setitem(connection.settings_dict, "HOST", "127.0.0.1")
-        monkeypatch.setitem(connection.settings_dict, "PORT", port)
-        connection.close()
-        connection.cursor().execute("SELECT")
-        tally = counting.Tally(counting._write)
-        tally.add("last", "new")
-        tally.close()
-        connection.close()
-        monkeypatch.undo()
-    assert OutcomeCount.objects.get(endpoint="last").n == 1
-
-
-@pytest.mark.wide
-def test_the_end_of_a_process_closes_no_connection_in_a_transaction(committed):
-    with transaction_on(connection):
-        driver = connection.connection
-        connecting.close_idle()
-        assert connection.connection is driver
 
 
 def test_a_process_has_one_connection_for_its_background_work(crowd):

@@ -24,7 +24,7 @@ listen_addr = 127.0.0.1
 listen_port = {port}
 unix_socket_dir =
 auth_type = any
-pool_mode = {mode}
+pool_mode = transaction
 default_pool_size = {size}
 query_wait_timeout = 5
 ignore_startup_parameters = extra_float_digits, options
@@ -32,8 +32,8 @@ ignore_startup_parameters = extra_float_digits, options
 
 
 @contextmanager
-def pgbouncer(folder: Path, *, size: int, mode: str = "transaction") -> Iterator[int]:
-    """The port of a pooler, with so many connections to the server.
+def pgbouncer(folder: Path, *, size: int) -> Iterator[int]:
+    """The port of a pooler in transaction mode, with so many connections to the server.
 
     Whoever waits for one of them for five seconds hears an error.
     """
@@ -47,7 +47,7 @@ def pgbouncer(folder: Path, *, size: int, mode: str = "transaction") -> Iterator
     entry = connection.settings_dict
     server = " ".join(f"{name.lower()}='{entry[name]}'" for name in ("HOST", "PORT", "USER", "PASSWORD") if entry[name])
     configuration = folder / "pgbouncer.ini"
-    configuration.write_text(_CONFIGURATION.format(name=entry["NAME"], server=server, port=port, size=size, mode=mode))
+    configuration.write_text(_CONFIGURATION.format(name=entry["NAME"], server=server, port=port, size=size))
     # It refuses to run as root.
     user = ["--user", "nobody"] if os.geteuid() == 0 else []
     process = subprocess.Popen([program, "--quiet", *user, configuration])
