@@ -13,7 +13,7 @@ from django.db.migrations.loader import MigrationLoader
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.wording import advise_to_migrate, in_seconds
-from ..models import IdempotencyKey
+from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ..retention.intervals import alarming_reach, needed_reach
 from ..retention.partitions import read_reach
 from ..storage import inspection
@@ -103,7 +103,7 @@ def _pending(connection: BaseDatabaseWrapper) -> list[str]:
         with transaction.atomic(using=connection.alias):
             loader = MigrationLoader(connection)
         # MariaDB and row-level security hide Django's table from a role without an error, as if it were empty.
-        if not loader.applied_migrations and not is_migrating() and _has_table_of_keys(connection.alias):
+        if not loader.applied_migrations and not is_migrating() and _has_tables(connection.alias):
             return []
     except DatabaseFailure as error:
         if sqlstate(error) == _NO_RIGHT:
@@ -113,10 +113,12 @@ def _pending(connection: BaseDatabaseWrapper) -> list[str]:
     return [".".join(leaf) for leaf in leaves if leaf not in loader.applied_migrations]
 
 
-def _has_table_of_keys(alias: str) -> bool:
+def _has_tables(alias: str) -> bool:
+    """Return ``False`` if a table of this app is missing. MariaDB keeps the first ones of an interrupted migration."""
     try:
         with transaction.atomic(using=alias):
-            IdempotencyKey.objects.using(alias).exists()
+            for model in (IdempotencyKey, OutcomeCount, OldestInFlight):
+                model.objects.using(alias).exists()
     except DatabaseFailure as error:
         if is_missing(error):
             return False

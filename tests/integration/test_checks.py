@@ -1685,6 +1685,10 @@ class TestDatabases:
         role("ALL TABLES IN SCHEMA public")
         assert of_database() == []
 
+    def test_a_first_migration_that_has_left_only_some_tables(self, cursor):
+        cursor.execute("DELETE FROM django_migrations; DROP TABLE idempotency_oldest_in_flight")
+        assert ids(of_database()) == {"W031"}
+
     def test_row_level_security_that_refuses_all_counts(self, cursor, role):
         cursor.execute("ALTER TABLE idempotency_outcome_count ENABLE ROW LEVEL SECURITY")
         role(*OF_KEYS, *OF_COUNTS)
