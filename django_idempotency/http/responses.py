@@ -10,7 +10,7 @@ import json
 import logging
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from io import BytesIO
 from itertools import chain
 from typing import Any, cast
@@ -341,7 +341,7 @@ def _is_validated(value: Any, request: HttpRequest) -> bool:
 def _is_deleted(form: Any) -> bool:
     """Return ``True`` for a row of a formset that is to be deleted. Its errors do not keep the others from saving."""
     cleaned = getattr(form, "cleaned_data", None) if _is_a(BaseForm, form) and form.prefix else None
-    return isinstance(cleaned, dict) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
+    return isinstance(cleaned, Mapping) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
 
 
 def _is_a(kind: Any, value: Any) -> bool:
