@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import UserDict
+from types import MappingProxyType
 from urllib.parse import urlencode
 
 import pytest
@@ -414,11 +415,16 @@ def test_a_search_form_does_not_undo_what_was_saved(site, mode):
 
 
 @pytest.mark.wide
-def test_the_errors_of_a_deleted_row_do_not_release_the_key(site):
+@pytest.mark.parametrize("mapping", [dict, MappingProxyType])
+def test_the_errors_of_a_deleted_row_do_not_release_the_key(site, mapping):
     """A release would undo what the formset has saved. This view saves nothing, or PostgreSQL would seal it anyway."""
 
+    class Row(Order):
+        def clean(self):
+            return mapping(self.cleaned_data)
+
     def edit(request):
-        orders = forms.formset_factory(Order, can_delete=True)(request.POST)
+        orders = forms.formset_factory(Row, can_delete=True)(request.POST)
         assert (orders.is_valid(), orders.forms[0].is_valid()) == (True, False)
         return page(request, orders, rows=orders.forms)
 
