@@ -151,7 +151,7 @@ class Claim:
         """Stop renewing the lease, before the owner writes to the same row."""
 
     def end_lease_later(self) -> None:
-        """End the lease as soon as the database answers again, so that a retry need not wait for it."""
+        """End the lease in the background once the database is back, so that a retry need not wait for all of it."""
 
     def release(self) -> bool:
         """Roll back and release the key. Return ``False`` if this claim does not own it any more."""

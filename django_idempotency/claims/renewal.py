@@ -29,7 +29,7 @@ logger = logging.getLogger("django_idempotency")
 class Renewal:
     """A lease that is renewed. Call ``stop`` before the seal, or both could write to the row at the same time.
 
-    A renewal for no seconds ends the lease, as soon as the database answers.
+    A renewal for no seconds ends the lease. It is repeated, with growing pauses, until the database answers.
     """
 
     alias: str
