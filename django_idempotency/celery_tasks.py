@@ -85,7 +85,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
         # Not when the class is defined: a base class of tasks may have a run() that they replace.
-        if cls.run is not Task.run and not hasattr(cls.run, "takes_effect_once"):
+        if cls.run is not Task.run and not hasattr(cls.run, "once_policy"):
             raise TypeError(
                 f"The function of the task {cls.name or cls.__qualname__} has no key. Put @once(key=...) from "
                 "django_idempotency.functions below the decorator of the task."
@@ -225,9 +225,10 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         return unraised
 
     def _find_longest_pause(self) -> float:
-        """Redis delivers a message again that waits for longer than its visibility timeout."""
+        longest = min(_LONGEST_PAUSE, current().resolve(type(self).run.once_policy).longest_pause)
+        # Redis delivers a message again that waits for longer than its visibility timeout.
         timeout = self.app.conf.broker_transport_options.get("visibility_timeout")
-        return min(_LONGEST_PAUSE, float(timeout) / 2) if timeout else _LONGEST_PAUSE
+        return min(longest, float(timeout) / 2) if timeout else longest
 
     def _find_pause(self, options: dict[str, Any]) -> float:
         """Return the seconds until a retry. If it has no pause, it counts as one second, so that retries end."""

@@ -95,7 +95,7 @@ def once(
 
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
-        protected.takes_effect_once = True  # type: ignore[attr-defined]
+        protected.once_policy = policy  # type: ignore[attr-defined]
         return protected
 
     return protect

@@ -190,7 +190,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
             attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
             return Replay(record.response)
-        _require_expired_lease(record)
+        _require_expired_lease(record, attempt.policy)
         _check_resumable(attempt.store, record, attempt.policy)
     arrival = _decide_arrival(request, attempt.policy, record)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
@@ -285,7 +285,7 @@ def _check_same_request(record: Record, row: ClaimRow) -> None:
         raise KeyReused
 
 
-def _require_expired_lease(record: Record) -> None:
+def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:
     """Check that another request may take over the claim.
 
     :raises InProgress: its lease has not expired.
@@ -302,7 +302,7 @@ def _require_expired_lease(record: Record) -> None:
         logger.error("%s: an ATOMIC claim was committed without an outcome. It needs review.", record.id)
         raise Held
     if record.lease_left is not None and record.lease_left > 0:
-        raise InProgress(record.lease_left)
+        raise InProgress(min(record.lease_left, policy.longest_pause))
 
 
 def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> None:

@@ -183,6 +183,11 @@ class ResolvedPolicy:
     refuse_late: bool
     trust_uuid7: bool
 
+    @property
+    def longest_pause(self) -> float:
+        """The seconds that a duplicate may wait. The first request may end at once, and its record then expires."""
+        return self.retention.total_seconds() / 2
+
     def pack(self, response: RecordedResponse) -> RecordedResponse:
         """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""
         # The address of such a file can have a signature, and no retry needs it.

@@ -442,6 +442,13 @@ class TestDelivery:
             worker.work()
         assert again.value.when == 30
 
+    def test_pauses_end_before_the_record_of_another_message_expires(self, worker, settings):
+        settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"RETENTION": timedelta(minutes=2)}
+        worker.declare(raising(InProgress()), "brief").apply_async([7], headers={"idempotency_waited": 1000.0})
+        with pytest.raises(Retry) as again:
+            worker.work()
+        assert again.value.when == 60
+
     def test_a_number_is_no_time_to_give_up_after(self, worker):
         with pytest.raises(TypeError, match="must be a timedelta"):
             worker.declare(lambda order: order, "seconds", give_up_after=7200).delay(7)

@@ -158,6 +158,14 @@ class TestALapsedLease:
         again = site.send()
         assert (again.status_code, IdempotencyKey.objects.get().attempts) == (201, 2)
 
+    @pytest.mark.wide
+    def test_a_duplicate_is_not_told_to_wait_until_the_record_has_expired(self, site):
+        site.add(viewset(Handling(answers()), {"mode": IdempotencyMode.LEASED, "retention": timedelta(minutes=5)}))
+        site.send()
+        put_back(lease=timedelta(minutes=15))
+        response = site.send()
+        assert (problem(response), response.headers["Retry-After"]) == ("in-progress", "150")
+
     def test_of_an_owner_that_vanished_nothing_stands_in_the_way_of_a_corrected_request(self, site):
         handler = Handling(answers())
         site.add(viewset(handler, {"mode": IdempotencyMode.LEASED}))
