@@ -30,7 +30,8 @@ from .claims.claim import find_current_claim
 from .claims.claiming import outage_reported
 from .conf import current
 from .core.arguments import signature_of
-from .core.errors import IdempotencyError
+from .core.errors import IdempotencyError, InProgress
+from .core.policy import IdempotencyPolicy, ResolvedPolicy
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
 from .recovery import sweeping
@@ -208,7 +209,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             headers.pop(_WAITED, None)  # The function has run, so that wait is over.
         # Otherwise, the project limits these retries by their number.
         if isinstance(exc, IdempotencyError) or options.get("max_retries", self.max_retries) is None:
-            if waited > self.give_up_after.total_seconds():
+            if waited > self.give_up_after.total_seconds() and not self._is_awaiting_lease(exc, waited):
                 raise self.MaxRetriesExceededError(
                     f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
                 ) from exc
@@ -224,8 +225,19 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
 
+    def _find_policy(self) -> ResolvedPolicy:
+        """Return the policy of the function, or that of the settings if the class has no function."""
+        return current().resolve(getattr(type(self).run, "once_policy", IdempotencyPolicy()))
+
+    def _is_awaiting_lease(self, exc: Exception | None, waited: float) -> bool:
+        """With a short retention, it takes several pauses to outlast the lease of a killed worker."""
+        if not isinstance(exc, InProgress):
+            return False
+        policy = self._find_policy()
+        return max(waited, policy.longest_pause) < policy.lease.total_seconds()
+
     def _find_longest_pause(self) -> float:
-        longest = min(_LONGEST_PAUSE, current().resolve(type(self).run.once_policy).longest_pause)
+        longest = min(_LONGEST_PAUSE, self._find_policy().longest_pause)
         # Redis delivers a message again that waits for longer than its visibility timeout.
         timeout = self.app.conf.broker_transport_options.get("visibility_timeout")
         return min(longest, float(timeout) / 2) if timeout else longest

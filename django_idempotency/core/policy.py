@@ -185,7 +185,7 @@ class ResolvedPolicy:
 
     @property
     def longest_pause(self) -> float:
-        """The seconds that a duplicate may wait. The first request may end at once, and its record then expires."""
+        """The seconds that a duplicate may wait, and still find the record of a request that ends right now."""
         return self.retention.total_seconds() / 2
 
     def pack(self, response: RecordedResponse) -> RecordedResponse:

@@ -449,6 +449,31 @@ class TestDelivery:
             worker.work()
         assert again.value.when == 60
 
+    @pytest.mark.parametrize(
+        ("error", "waited", "raised"),
+        [
+            (InProgress(), 7000, Retry),
+            (InProgress(), 7300, MaxRetriesExceededError),
+            (TransactionConflict(), 7000, MaxRetriesExceededError),
+        ],
+    )
+    def test_a_task_outlasts_the_lease_of_a_killed_worker(self, worker, settings, error, waited, raised):
+        settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"LEASE": timedelta(hours=2), "RETENTION": timedelta(minutes=10)}
+        worker.declare(raising(error), "outlasts").apply_async([7], headers={"idempotency_waited": waited})
+        with pytest.raises(raised):
+            worker.work()
+
+    def test_a_task_that_gets_its_function_late_is_retried(self, worker):
+        class Late(IdempotentTask):
+            name = "tests.late"
+
+            def __init__(self):
+                self.run = once(key="{order}", name=self.name)(raising(InProgress()))
+
+        worker.app.register_task(Late()).delay(7)
+        with pytest.raises(Retry):
+            worker.work()
+
     def test_a_number_is_no_time_to_give_up_after(self, worker):
         with pytest.raises(TypeError, match="must be a timedelta"):
             worker.declare(lambda order: order, "seconds", give_up_after=7200).delay(7)
