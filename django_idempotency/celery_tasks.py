@@ -230,11 +230,13 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         return current().resolve(getattr(type(self).run, "once_policy", IdempotencyPolicy()))
 
     def _is_awaiting_lease(self, exc: Exception | None, waited: float) -> bool:
-        """With a short retention, it takes several pauses to outlast the lease of a killed worker."""
+        """Return ``True`` if the task may not give up yet, because the lease of a killed worker may still run."""
         if not isinstance(exc, InProgress):
             return False
         policy = self._find_policy()
-        return max(waited, policy.longest_pause) < policy.lease.total_seconds()
+        lease = policy.lease.total_seconds()
+        takes_several_pauses = policy.longest_pause < lease  # Otherwise, the first pause has outlasted the lease.
+        return takes_several_pauses and waited < lease
 
     def _find_longest_pause(self) -> float:
         longest = min(_LONGEST_PAUSE, self._find_policy().longest_pause)
