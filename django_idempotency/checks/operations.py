@@ -49,3 +49,13 @@ def operation_faults() -> Iterator[CheckMessage]:
                 "Raise the retention of the operation, and of its view, to downstream_retention.",
                 each.name,
             )
+        if policy.longest_pause < soonest.total_seconds():
+            yield found(
+                "W061",
+                f"While the outcome of {each.name!r} is unknown, a client may be told to wait for "
+                f"{in_seconds(soonest)} (lease, stale_after and a minute). Records are kept for only "
+                f"{in_seconds(policy.retention)}. If a sweeper finishes the operation and its record expires before "
+                "the retry, the operation runs again.",
+                f"Raise the retention of the operation, and of its view, to at least {in_seconds(2 * soonest)}.",
+                each.name,
+            )

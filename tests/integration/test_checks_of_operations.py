@@ -50,6 +50,13 @@ def test_a_key_that_another_system_remembers_for_longer(faults, kept, said):
     assert faults(downstream_takes_keys=True, retention=kept) == said
 
 
+# Half of it, against the same 110 s.
+@pytest.mark.wide
+@each(("kept", "said"), [(220, set()), (219, {"W061"})])
+def test_a_record_that_may_expire_while_its_client_waits(faults, kept, said):
+    assert faults(retention=timedelta(seconds=kept)) == said
+
+
 def test_what_is_a_persons_anyway_needs_no_time(faults):
     assert faults(downstream_retention=timedelta(seconds=1)) == set()
 
