@@ -99,10 +99,12 @@ class Guard:
 
     def _find_unclaimed(self) -> str | None:
         """Return the endpoint if the request has a key that is not claimed yet."""
-        request, policy = self._request, self._policy
+        request, policy, method = self._request, self._policy, self._request.method or ""
         if is_in_force(request, policy) or not has_key(request, elsewhere=policy.key is not None):
             return None
-        return endpoint_name(self._name, None, request.method or "", policy.endpoint)
+        if method not in current().resolve(policy).methods:
+            return None
+        return endpoint_name(self._name, None, method, policy.endpoint)
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
         # Copies, because other threads use the same objects.

@@ -488,6 +488,20 @@ def test_the_database_is_down_while_ninja_asks_who_calls(site, caplog):
     assert site.send(to="/api/pay", body={"amount": 5}).status_code == 200
 
 
+@postgres_only
+def test_an_outage_is_the_projects_error_for_a_method_that_ignores_keys(site):
+    api, publish = add_api(site, auth=django_auth)
+    api.add_exception_handler(Exception, lambda request, error: api.create_response(request, {}, status=500))
+    api.api_operation(["POST", "PUT"], "/pay")(idempotent(endpoint="pay", methods=["POST"])(new()))
+    publish()
+    client = site.client("ann")
+    connection.close()
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setitem(connection.settings_dict, "PORT", "1")
+        statuses = [send("/api/pay", headers={KEY: "a-key"}).status_code for send in (client.post, client.put)]
+    assert statuses == [503, 500]
+
+
 async def stream(request):
     yield {}
 
