@@ -27,7 +27,7 @@ _RESET = re.compile(
     )""",
     re.IGNORECASE | re.VERBOSE,
 )
-_SETTING = re.compile(r"(^|;)\s*(RE)?SET\s|set_config", re.IGNORECASE)
+_SETTING = re.compile(r"(^|;)\s*(RE)?SET\s|\bset_config\b", re.IGNORECASE)
 
 
 class Resets:

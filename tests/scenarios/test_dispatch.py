@@ -238,6 +238,27 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
             assert cursor.fetchone() == ("",)
 
 
+@pytest.mark.wide
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_so_does_one_before_a_query_with_a_name_that_resembles_set_config(site):
+    class Charge(IdempotencyMixin, APIView):
+        def post(self, request):
+            effect()
+            return Response({}, status=400)
+
+        def finalize_response(self, request, response):
+            cursor.execute("RESET shop.tenant")
+            cursor.execute("SELECT 1 AS asset_config, 2 AS set_configuration")
+            return super().finalize_response(request, response)
+
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        cursor.execute("SET shop.tenant = 'acme'")
+        status = site.send().status_code
+        cursor.execute("SHOW shop.tenant; RESET shop.tenant")
+        assert (status, cursor.fetchone(), rows()) == (400, ("",), 0)
+
+
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
 @pytest.mark.parametrize("marked", ["default", "other"])
 def test_so_does_one_that_is_undone_with_a_recorded_refusal(site, mode, other, in_atomic_requests, marked):
