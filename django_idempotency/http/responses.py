@@ -62,6 +62,9 @@ _EXCEPTION = (":exception", "true")
 
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
+_PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
+"""These describe the packed bytes. A client that checks a digest would reject the unpacked ones."""
+
 _LARGEST_UNPACKED = 1024 * 1024
 """A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
 
@@ -142,7 +145,8 @@ def _decompress(response: HttpResponse) -> None:
         return  # It is not gzip, although the view says so. The first client got the same bytes.
     if len(unpacked) <= _LARGEST_UNPACKED:
         response.content = unpacked
-        del response["Content-Encoding"]
+        for name in _PACKED_HEADERS:
+            del response[name]
 
 
 def discard(response: HttpResponseBase) -> None:

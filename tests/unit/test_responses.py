@@ -278,6 +278,13 @@ def test_a_client_that_does_not_gets_them_unpacked(accepts):
     assert replayed["Vary"] == "Accept-Encoding"
 
 
+@pytest.mark.wide
+def test_a_digest_goes_only_with_the_packed_bytes():
+    digests = dict.fromkeys(["Content-Digest", "Repr-Digest", "Digest", "Content-MD5"], "of the packed bytes")
+    assert digests.keys() <= set(again(gzipped(**digests), accept_encoding="gzip").headers)
+    assert digests.keys().isdisjoint(again(gzipped(**digests), accept_encoding="identity").headers)
+
+
 def test_a_body_that_only_claims_to_be_gzip_is_sent_as_it_was():
     for body in (b"not gzip at all", gzip.compress(b"cut" * 50)[:-9]):
         response = HttpResponse(body, headers={"Content-Encoding": "gzip"})
