@@ -23,11 +23,11 @@ _RESET = re.compile(
     r"""\s*(
         RESET \s [^;]*
         | SET \s+ (SESSION\s+)? [\w."]+ (\s+TO\s+ | \s*=\s*) (DEFAULT | '') \s*
-        | SELECT \s+ set_config \( \s* '[\w.]+' \s*,\s* ('' | NULL) \s*,\s* false \s* \) \s*
+        | SELECT \s+ (pg_catalog\.)? set_config \s* \( \s* '[\w.]+' \s*,\s* ('' | NULL) \s*,\s* false \s* \) \s*
     )""",
     re.IGNORECASE | re.VERBOSE,
 )
-_SETTING = re.compile(r"(^|;)\s*(RE)?SET\s|\bset_config\b", re.IGNORECASE)
+_SETTING = re.compile(r'(^|;)\s*(RE)?SET\s|\bset_config"?\s*\(', re.IGNORECASE)
 
 
 class Resets:

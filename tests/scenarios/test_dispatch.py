@@ -227,6 +227,7 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
         (["SET shop.tenant TO DEFAULT;"], False),
         (["RESET ROLE; SET shop.tenant = %s", [""]], False),
         (["SELECT set_config(%s, %s, false)", ["shop.tenant", None]], False),
+        (["SELECT pg_catalog.set_config ('shop.tenant', '', false)"], False),
         ([SQL("RESET {}").format(Identifier("shop", "tenant"))], False),
         (["RESET shop.tenant"], True),
     ):
@@ -248,7 +249,7 @@ def test_so_does_one_before_a_query_with_a_name_that_resembles_set_config(site):
 
         def finalize_response(self, request, response):
             cursor.execute("RESET shop.tenant")
-            cursor.execute("SELECT 1 AS asset_config, 2 AS set_configuration")
+            cursor.execute("SELECT set_config FROM (VALUES (1)) AS asset_config(set_config)")
             return super().finalize_response(request, response)
 
     site.add(Charge.as_view())
