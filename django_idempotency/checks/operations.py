@@ -49,13 +49,15 @@ def operation_faults() -> Iterator[CheckMessage]:
                 "Raise the retention of the operation, and of its view, to downstream_retention.",
                 each.name,
             )
-        if policy.longest_pause < soonest.total_seconds():
+        pause = each.stale_after + _NEXT_SWEEP  # Not the lease: nobody else can finish the operation before it ends.
+        if policy.longest_pause < pause.total_seconds():
             yield found(
                 "W061",
-                f"While the outcome of {each.name!r} is unknown, a client may be told to wait for "
-                f"{in_seconds(soonest)} (lease, stale_after and a minute). Records are kept for only "
-                f"{in_seconds(policy.retention)}. If a sweeper finishes the operation and its record expires before "
-                "the retry, the operation runs again.",
-                f"Raise the retention of the operation, and of its view, to at least {in_seconds(2 * soonest)}.",
+                f"While the outcome of {each.name!r} is unknown, a client may be told to wait for {in_seconds(pause)} "
+                "after the lease (stale_after and a minute). That is more than half of the retention of "
+                f"{in_seconds(policy.retention)}. If another process finishes the operation meanwhile, and its record "
+                "expires before the retry, the operation runs again.",
+                f"Raise the retention of the operation, and of its view, to at least {in_seconds(2 * pause)}, or lower "
+                "stale_after.",
                 each.name,
             )

@@ -50,9 +50,9 @@ def test_a_key_that_another_system_remembers_for_longer(faults, kept, said):
     assert faults(downstream_takes_keys=True, retention=kept) == said
 
 
-# Half of it, against the same 110 s.
+# Half of it, against stale_after of 20 s and a minute until the next sweep.
 @pytest.mark.wide
-@each(("kept", "said"), [(220, set()), (219, {"W061"})])
+@each(("kept", "said"), [(160, set()), (159, {"W061"})])
 def test_a_record_that_may_expire_while_its_client_waits(faults, kept, said):
     assert faults(retention=timedelta(seconds=kept)) == said
 
