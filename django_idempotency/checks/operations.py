@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import timedelta
 
 from django.core.checks import CheckMessage
 
@@ -11,9 +10,6 @@ from ..conf import current
 from ..core.wording import in_seconds
 from ..recovery.sweeping import load_operations
 from .ids import found
-
-# The schedule that this package proposes has a sweep every minute.
-_NEXT_SWEEP = timedelta(minutes=1)
 
 
 def operation_faults() -> Iterator[CheckMessage]:
@@ -28,7 +24,7 @@ def operation_faults() -> Iterator[CheckMessage]:
                 "Lower its call_timeout, or raise IDEMPOTENCY['RENEWAL_CAP'].",
                 each.name,
             )
-        soonest = policy.lease + each.stale_after + _NEXT_SWEEP
+        soonest = policy.lease + each.time_for_sweeper
         if not each.needs_person and soonest >= each.last_resend:
             yield found(
                 "W041",
@@ -49,7 +45,7 @@ def operation_faults() -> Iterator[CheckMessage]:
                 "Raise the retention of the operation, and of its view, to downstream_retention.",
                 each.name,
             )
-        pause = each.stale_after + _NEXT_SWEEP  # Not the lease: nobody else can finish the operation before it ends.
+        pause = each.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
         if policy.longest_pause < pause.total_seconds():
             yield found(
                 "W061",

@@ -25,8 +25,6 @@ from .leased import CommittedClaim
 
 logger = logging.getLogger("django_idempotency")
 
-_BETWEEN_SWEEPS = 60.0  # seconds, by default
-
 _MANY_ATTEMPTS = 10
 """An operation that has failed so often will hardly succeed a second later."""
 
@@ -204,7 +202,7 @@ class PhasedClaim(CommittedClaim):
         """
         is_in_vain = not self.has_run or self._earlier_attempts >= _MANY_ATTEMPTS
         definition = registry.get(self.progress.operation) if self.progress and is_in_vain else None
-        return definition.stale_after.total_seconds() + _BETWEEN_SWEEPS if definition else 0.0
+        return definition.time_for_sweeper.total_seconds() if definition else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
         """Release the key, or return the record if an operation has begun under it.

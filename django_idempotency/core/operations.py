@@ -65,6 +65,11 @@ class Definition:
         return not self.downstream_takes_keys and self.resolver is None and self.void is None
 
     @property
+    def time_for_sweeper(self) -> timedelta:
+        """How long after the end of a lease a sweeper has taken over. By default, one looks each minute."""
+        return self.stale_after + timedelta(minutes=1)
+
+    @property
     def last_resend(self) -> timedelta:
         """How long after its first attempt a call may be sent again: three quarters of ``downstream_retention``.
 
