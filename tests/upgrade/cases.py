@@ -1,0 +1,52 @@
+"""What is stored before an upgrade. To add a case, add a line here, and a policy or a function to the shop."""
+
+import json
+
+KINDS = ("drf", "plain")
+
+# In every body, so that a test can change it.
+AMOUNT = "4711"
+
+JSON = '{"to": "Zoë", "amount": 4711, "rates": [1.50, 1e3, -0.0, null, true], "more": {"b": {}, "a": []}, "sent_at": 1}'
+FORM = {"body": "to=Zo%C3%AB+B&amount=4711&tag=b&tag=a&sent_at=", "content_type": "application/x-www-form-urlencoded"}
+MULTIPART = {
+    "body": '--cut\r\nContent-Disposition: form-data; name="to"\r\n\r\nZoë\r\n'
+    '--cut\r\nContent-Disposition: form-data; name="bill"; filename="bill.txt"\r\nContent-Type: text/plain\r\n\r\n'
+    "amount: 4711\r\n--cut--\r\n",
+    "content_type": "multipart/form-data; boundary=cut",
+}
+
+
+def request(key, path, body=JSON, content_type="application/json"):
+    return {"key": key, "path": path, "body": body, "content_type": content_type}
+
+
+SEALED = [
+    request(f"{kind}-{name}", f"/{kind}/{path}", **content)
+    for kind in KINDS
+    for name, path, content in [
+        ("json", "default/", {}),
+        ("large-json", "default/", {"body": json.dumps({"text": "x" * 300 * 1024, "amount": 4711})}),
+        ("form", "default/", FORM),
+        ("multipart", "default/", MULTIPART),
+        ("refusal", "default/?refuse=1", {}),
+        ("url-arguments", "default/7/caf%C3%A9/0b0e7a52-6c1f-4d0a-9a55-3f1c2d4e5f60/", {}),
+        ("query-string", "default/?b=2&a=%C3%A9+x&b=1&empty=", {}),
+        ("custom-scope", "scoped/", {}),
+        ("body-codec", "packed/", {}),
+        ("rules-on-json", "selective/", {}),
+        ("rules-on-form", "selective/", FORM),
+        ("leased", "leased/", {}),
+        ("finished-operation", "phased/", {}),
+    ]
+]
+
+FUNCTIONS = ["invoice"]
+
+STALE_CLAIMS = [request(f"{kind}-stale", f"/{kind}/leased/") for kind in KINDS]
+
+# So many, because the formats derive the same key for every other step.
+STOPPED_OPERATIONS = [
+    request(f"stopped-{number}", f"/{KINDS[number % 2]}/{'phased' if number % 3 else 'phased_scoped'}/")
+    for number in range(10)
+]

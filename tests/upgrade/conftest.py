@@ -1,0 +1,100 @@
+"""A database that a release has filled and today's code has migrated. Its tests share it, in any order."""
+
+import os
+import signal
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+from django.db import connection
+
+from tests.support.releases import FORMATS, ROOT, export
+
+from . import cases
+from .workers import running, scratch_database
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("upgrade")
+
+
+@pytest.fixture(scope="module")
+def release(folder):
+    """Returns the code of a format."""
+
+    @cache
+    def code(number):
+        if number == 1 and connection.vendor == "mysql":
+            pytest.skip("format 1 did not support MariaDB")
+        try:
+            return export(FORMATS[number], folder / f"format{number}")
+        except RuntimeError as error:
+            if os.environ.get("CI"):
+                raise
+            pytest.skip(str(error))
+
+    return code
+
+
+@pytest.fixture(scope="module")
+def fresh_schema(folder):
+    with scratch_database(folder) as database, running(ROOT, database, folder) as worker:
+        worker.ask("install")
+        return worker.ask("describe")
+
+
+@pytest.fixture(scope="module")
+def from_format_1(release, folder):
+    with scratch_database(folder) as database:
+        upgrade = _fill(release(1), database, folder, functions=[])
+        with running(release(1), database, folder) as old:
+            upgrade.counts_before = old.ask("counts")
+        with running(ROOT, database, folder) as upgrade.new:
+            _migrate(upgrade)
+            yield upgrade
+
+
+@pytest.fixture(scope="module")
+def from_format_2(release, folder):
+    """A rolling deployment: ``old`` has served before the migration, and keeps its connection."""
+    with scratch_database(folder) as database:
+        upgrade = _fill(release(2), database, folder, functions=cases.FUNCTIONS)
+        with running(release(2), database, folder) as upgrade.old, running(ROOT, database, folder) as upgrade.new:
+            upgrade.counts_before = upgrade.old.ask("counts")
+            # No earlier request went to this endpoint, so the counts that were read stay as they are.
+            assert upgrade.old.ask("post", **cases.request("warm-up", "/drf/impatient/"))["status"] == 201
+            _migrate(upgrade)
+            yield upgrade
+
+
+@pytest.fixture(params=[f"from_format_{number}" for number in FORMATS])
+def upgrade(request):
+    upgrade = request.getfixturevalue(request.param)
+    said = len(upgrade.new.log.read_text())
+    yield upgrade
+    print(upgrade.new.log.read_text()[said:])
+
+
+def _fill(code, database, folder, functions):
+    """Store the cases. The worker writes its counts when it ends."""
+    with running(code, database, folder) as old:
+        old.ask("install")
+        for step, requests in (("run", cases.STALE_CLAIMS), ("authorise", cases.STOPPED_OPERATIONS)):
+            for request in requests:
+                assert old.ask("post_and_die", step=step, **request) == -signal.SIGKILL, old.log.read_text()
+        assert old.ask("age_claims") == len(cases.STALE_CLAIMS + cases.STOPPED_OPERATIONS)
+        answers = {request["key"]: old.ask("post", **request) for request in cases.SEALED}
+        for key, answer in answers.items():
+            assert answer["status"] == (402 if "refusal" in key else 201), old.log.read_text()
+        return SimpleNamespace(
+            answers=answers,
+            effects={key: old.ask("effects_of", key=key) for key in answers},
+            results={name: old.ask("call", function=name, intent=name, amount=1) for name in functions},
+            schema_before=old.ask("describe"),
+        )
+
+
+def _migrate(upgrade):
+    upgrade.new.ask("migrate")
+    upgrade.counts_after = upgrade.new.ask("counts")

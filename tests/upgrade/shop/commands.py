@@ -1,0 +1,98 @@
+"""What a test can ask of a worker."""
+
+import os
+from datetime import timedelta
+from functools import cache
+from importlib import import_module
+from unittest.mock import patch
+
+from django.contrib.auth.models import User
+from django.core.management import call_command
+from django.db import connection
+from django.db.models import F
+from django.test import Client
+
+import django_idempotency
+from django_idempotency.models import IdempotencyKey, OutcomeCount
+
+from . import effects, schema
+
+
+def source():
+    return django_idempotency.__file__
+
+
+def migrate():
+    # With the checks, as on the command line: one that fails on an old schema would prevent its migration.
+    call_command("migrate", verbosity=0, skip_checks=False)
+
+
+def sweep():
+    call_command("idempotency", "sweep")
+
+
+def install():
+    migrate()
+    User.objects.create_user("ann")
+    with connection.cursor() as cursor:
+        cursor.execute(effects.TABLE)
+
+
+@cache
+def _client():
+    client = Client(raise_request_exception=False, headers={"Tenant": "acme"})
+    client.force_login(User.objects.get())
+    return client
+
+
+def post(key, path, body, content_type, pause_in=""):
+    with patch.dict(os.environ, SHOP_PAUSES_IN=pause_in):
+        response = _client().generic("POST", path, body, content_type, headers={"Idempotency-Key": key})
+    return {
+        "status": response.status_code,
+        "body": response.content.decode("latin-1"),
+        "headers": {name: response.get(name) for name in ("Content-Type", "Location")},
+        "replayed": response.get("Idempotent-Replayed") == "true",
+    }
+
+
+def post_and_die(step, **request):
+    """Serve in a fork that is killed in the step, and return its exit code. Ask before a request starts threads."""
+    _client()
+    connection.close()
+    if child := os.fork():
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    try:
+        os.environ["SHOP_DIES_IN"] = step
+        print(post(**request), flush=True)
+    finally:
+        os._exit(1)
+
+
+def call(function, **arguments):
+    try:
+        return {"returned": repr(getattr(import_module("shop.functions"), function)(**arguments))}
+    except django_idempotency.IdempotencyError as error:
+        return {"refused": error.slug}
+
+
+def age_claims():
+    earlier = {name: F(name) - timedelta(minutes=5) for name in ("claimed_at", "lease_expires_at")}
+    return IdempotencyKey.objects.filter(sealed_at=None).update(**earlier)
+
+
+def in_flight():
+    return list(IdempotencyKey.objects.filter(sealed_at=None).values_list("key", flat=True))
+
+
+def effects_of(key):
+    return effects.of(key)
+
+
+def describe():
+    return schema.describe()
+
+
+def counts():
+    # By position: the formats name a column differently.
+    return sorted(OutcomeCount.objects.values_list())

@@ -1,0 +1,167 @@
+"""Today's code on what the releases have stored, and beside workers of format 2.
+
+All in one file, so that the databases are filled once.
+"""
+
+import json
+import re
+
+import pytest
+from django.db import connection
+
+from tests.support.releases import ROOT
+
+from . import cases
+from .workers import running, scratch_database
+
+pytestmark = pytest.mark.wide
+
+each_sealed = pytest.mark.parametrize("case", cases.SEALED, ids=lambda case: case["key"])
+each_function = pytest.mark.parametrize("name", cases.FUNCTIONS)
+on_postgresql = pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL")
+
+
+def replay_of(answer):
+    return answer | {"replayed": True}
+
+
+def changed(case):
+    return case | {"body": case["body"].replace(cases.AMOUNT, "4712")}
+
+
+def runs(worker, key):
+    return len(worker.ask("effects_of", key=key).get("run", []))
+
+
+@pytest.fixture(params=["old first", "new first"])
+def pair(request, from_format_2):
+    """Two workers of a rolling deployment, and a key that no other test uses."""
+    old, new = from_format_2.old, from_format_2.new
+    key = re.sub(r"\W", "-", request.node.name)
+    return (old, new, key) if request.param == "old first" else (new, old, key)
+
+
+@each_sealed
+def test_an_old_record_is_replayed_byte_for_byte_and_refuses_a_changed_body(upgrade, case):
+    assert upgrade.new.ask("post", **case) == replay_of(upgrade.answers[case["key"]])
+    assert upgrade.new.ask("post", **changed(case))["status"] == 422
+    assert upgrade.new.ask("effects_of", key=case["key"]) == upgrade.effects[case["key"]]
+
+
+@each_function
+def test_an_old_result_of_a_function_is_returned_and_refuses_changed_arguments(from_format_2, name):
+    new = from_format_2.new
+    assert new.ask("call", function=name, intent=name, amount=1) == from_format_2.results[name]
+    assert new.ask("call", function=name, intent=name, amount=2) == {"refused": "key-reused"}
+    assert runs(new, name) == 1
+
+
+def test_old_stale_claims_are_taken_over_and_operations_finish_under_their_old_derived_keys(upgrade):
+    """One test, because the sweeper takes whatever has not been retried before."""
+    new = upgrade.new
+    for case in cases.STALE_CLAIMS:
+        answer = new.ask("post", **case)
+        assert (answer["status"], answer["replayed"]) == (201, False)
+        assert new.ask("post", **case) == replay_of(answer)
+        assert runs(new, case["key"]) == 1
+    for case in cases.STOPPED_OPERATIONS[:5]:
+        assert new.ask("post", **changed(case))["status"] == 422
+        assert new.ask("post", **case)["status"] == 201
+    new.ask("sweep")
+    assert new.ask("in_flight") == []
+
+    for case in cases.STOPPED_OPERATIONS:
+        answer = new.ask("post", **case)
+        assert (answer["status"], answer["replayed"]) == (201, True)
+        effects = new.ask("effects_of", key=case["key"])
+        (plan,) = effects.pop("plan")
+        authorise, capture, receipt = plan.split()
+        assert effects == {"authorise": [authorise, authorise], "capture": [capture], "receipt": [receipt]}
+        assert json.loads(answer["body"]) == {"receipt": receipt}
+
+
+def test_counts_survive_the_migration(upgrade):
+    assert sum(line[-1] for line in upgrade.counts_before) >= len(cases.SEALED)
+    assert [line for line in upgrade.counts_before if line not in upgrade.counts_after] == []
+
+
+@pytest.mark.parametrize("part", ["tables", pytest.param("functions", marks=on_postgresql), "permissions"])
+def test_the_migrated_schema_equals_a_fresh_one(upgrade, fresh_schema, part):
+    assert any("idempotency" in line for line in fresh_schema[part])
+    assert upgrade.new.ask("describe")[part] == fresh_schema[part]
+
+
+@on_postgresql
+def test_the_sql_functions_of_format_2_are_installed_unchanged(from_format_2, fresh_schema):
+    released = from_format_2.schema_before["functions"]
+    assert released
+    assert {name: fresh_schema["functions"].get(name) for name in released} == released
+
+
+@each_sealed
+def test_format_2_still_replays_its_records_after_the_migration(from_format_2, case):
+    assert from_format_2.old.ask("post", **case) == replay_of(from_format_2.answers[case["key"]])
+
+
+@each_sealed
+def test_old_and_new_workers_replay_each_others_responses(pair, from_format_2, case):
+    first, second, key = pair
+    status, case = from_format_2.answers[case["key"]]["status"], case | {"key": key}
+    answer = first.ask("post", **case)
+    effects = first.ask("effects_of", key=key)
+    assert (answer["status"], answer["replayed"]) == (status, False)
+    assert second.ask("post", **case) == replay_of(answer)
+    assert second.ask("post", **changed(case))["status"] == 422
+    assert second.ask("effects_of", key=key) == effects
+
+
+@each_function
+def test_old_and_new_workers_return_each_others_results(pair, name):
+    first, second, key = pair
+    result = first.ask("call", function=name, intent=key, amount=1)
+    assert "returned" in result
+    assert second.ask("call", function=name, intent=key, amount=1) == result
+    assert runs(second, key) == 1
+
+
+@on_postgresql
+@pytest.mark.parametrize(("policy", "step"), [("impatient", "run"), ("leased", "run"), ("phased", "authorise")])
+def test_old_and_new_workers_respect_each_others_claims(pair, policy, step):
+    first, second, key = pair
+    case = cases.request(key, f"/drf/{policy}/")
+    assert first.ask("post", pause_in=step, **case) == "paused"
+    duplicate = second.ask("post", **case)
+    answer = first.ask("go on")
+    assert (answer["status"], duplicate["status"]) == (201, 409)
+    assert second.ask("post", **case) == replay_of(answer)
+    assert len(second.ask("effects_of", key=key)[step]) == 1
+
+
+@on_postgresql
+@pytest.mark.parametrize("policy", ["default", "leased"])
+def test_old_and_new_workers_that_race_for_a_key_run_it_once(pair, policy):
+    *workers, key = pair
+    for number in range(10):
+        case = cases.request(f"{key}{number}", f"/drf/{policy}/")
+        for worker in workers:
+            worker.send("post", **case)
+        won, lost = sorted((worker.receive() for worker in workers), key=lambda it: (it["status"], it["replayed"]))
+        assert (won["status"], won["replayed"]) == (201, False)
+        assert lost == replay_of(won) or lost["status"] == 409
+        assert runs(workers[0], case["key"]) == 1
+
+
+def test_an_unmigrated_format_1_database_gets_503_and_runs_nothing(release, folder):
+    paths = [f"/{kind}/{policy}/" for kind in cases.KINDS for policy in ("default", "leased", "phased")]
+    retries = [cases.request(f"retried-{number}", path) for number, path in enumerate(paths)]
+    unseen = [cases.request(f"unseen-{number}", path) for number, path in enumerate(paths)]
+    with scratch_database(folder) as database:
+        with running(release(1), database, folder) as old:
+            old.ask("install")
+            assert {old.ask("post", **case)["status"] for case in retries} == {201}
+        with running(ROOT, database, folder) as new:
+            for case in retries + unseen:
+                effects = new.ask("effects_of", key=case["key"])
+                assert new.ask("post", **case)["status"] == 503
+                assert new.ask("effects_of", key=case["key"]) == effects
+            assert re.search(r"^django_idempotency.*\bmigrate\b", new.log.read_text(), re.MULTILINE)
