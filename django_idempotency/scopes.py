@@ -223,7 +223,7 @@ def _is_new_each_time(row: Any) -> bool:
 
 def _identify(row: Model) -> tuple[str, str]:
     """Return the model and the primary key of a row, as a retry will read them from the database."""
-    meta = _find_root(row._meta)  # noqa: SLF001 - documented
+    meta = find_root(row._meta)  # noqa: SLF001 - documented
     parts = row.pk if len(meta.pk_fields) > 1 else [row.pk]
     if not row._state.adding:  # noqa: SLF001 - Of a token, "007" and "7" can be two people.
         with suppress(ValidationError, TypeError, ValueError):
@@ -233,8 +233,8 @@ def _identify(row: Model) -> tuple[str, str]:
     return meta.label_lower, str(texts) if len(texts) > 1 else texts[0]
 
 
-def _find_root(meta: Any) -> Any:
+def find_root(meta: Any) -> Any:
     """Return the options of the model whose table has the primary key. A proxy or a child model is the same user."""
     meta = meta.concrete_model._meta  # noqa: SLF001
     parent = meta.pk.remote_field
-    return _find_root(parent.model._meta) if parent and parent.parent_link else meta  # noqa: SLF001
+    return find_root(parent.model._meta) if parent and parent.parent_link else meta  # noqa: SLF001

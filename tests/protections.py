@@ -47,12 +47,14 @@ class Edit:
         path.write_text(text.replace(self.old, self.new), encoding="utf-8")
 
 
-CLAIM, SEAL, TAKE_OVER = (f"storage/sql/{name}_v1.sql" for name in ("claim", "seal", "take_over"))
+CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}_v1.sql" for name in ("claim", "seal", "take_over"))
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "unique insert": (
         Edit(
-            "storage/sql/tables.sql", "PARTITION OF idempotency_key (PRIMARY KEY (id))", "PARTITION OF idempotency_key"
+            "migrations/sql/tables.sql",
+            "PARTITION OF idempotency_key (PRIMARY KEY (id))",
+            "PARTITION OF idempotency_key",
         ),
         Edit(CLAIM, ") ON CONFLICT (id) DO NOTHING;", ");"),
     ),

@@ -7,7 +7,7 @@ the response is sent after the COMMIT.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from time import monotonic
 from uuid import UUID, uuid4
@@ -20,21 +20,20 @@ from django.utils.module_loading import autodiscover_modules
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
-from ..core.fingerprint import SCHEME, Content, fingerprint
+from ..core.fingerprint import SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
 from ..core.keys import record_id
 from ..core.operations import may_send_again, registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
-from ..core.wording import advise_to_migrate
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.connecting import drop_after, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
-from ..storage.schema import is_missing
+from ..storage.schema import explain_schema, is_missing
 from ..storage.transactions import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
@@ -58,6 +57,7 @@ class KeyedRequest:
     :param content: what a retry with the same key must repeat.
     :param age: seconds since the client first sent the request, if it says so.
     :param counted_as: the outcome to report if the request runs, instead of NEW.
+    :param fingerprint_by: returns its fingerprint by another scheme, or None if it does not know that scheme.
     """
 
     scope: str
@@ -65,6 +65,7 @@ class KeyedRequest:
     content: Content
     age: float | None = None
     counted_as: RequestOutcome | None = None
+    fingerprint_by: Callable[[int], bytes | None] = field(default=lambda _: None, repr=False)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
     @property
@@ -92,7 +93,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         transactions.open()  # Inside this block, so that each error ends the transactions.
         attempt.leftovers.forbid_connecting({connections[alias], *transactions.connections})
         transactions.refuse_inner_blocks()
-        if (replay := _ensure_partition(attempt)) is None:
+        if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request)
             hit_failpoint("after_claim")
@@ -134,7 +135,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
     )
 
 
-def _ensure_partition(attempt: Claim) -> Replay | None:
+def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Create the partition that the seal will need, if it was not created ahead.
 
     It is created in a transaction of its own, so that other requests that need it do not wait for this view.
@@ -157,7 +158,7 @@ def _ensure_partition(attempt: Claim) -> Replay | None:
     try:
         coverage.make_in_emergency(store.alias, retention, has_caller=has_caller)
     except StoreUnavailable:
-        if replay := _find_replay(store, attempt.row):
+        if replay := _find_replay(attempt, request):
             return replay
         raise
     if was_used:
@@ -166,14 +167,12 @@ def _ensure_partition(attempt: Claim) -> Replay | None:
     return None
 
 
-def _find_replay(store: Store, row: ClaimRow) -> Replay | None:
+def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the recorded response, or None. Not by a claim, which would take the key if its record has expired."""
+    store, row = attempt.store, attempt.row
     is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()
     record = store.find(row.id) if is_kept else None
-    if record is None or record.response is None:
-        return None
-    _check_same_request(record, row)
-    return Replay(record.response)
+    return None if record is None else _read_replay(record, attempt, request)
 
 
 def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
@@ -185,11 +184,10 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
         raise StoreUnavailable("a claim needs READ COMMITTED; use IdempotencyMode.LEASED under another isolation level")
     record = answer.record
     if record is not None:
-        _check_same_request(record, attempt.row)
-        if record.response is not None:
+        if replay := _read_replay(record, attempt, request):
             attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
-            return Replay(record.response)
+            return replay
         _require_expired_lease(record, attempt.policy)
         _check_resumable(attempt.store, record, attempt.policy)
     arrival = _decide_arrival(request, attempt.policy, record)
@@ -256,10 +254,12 @@ def report_outage(error: DatabaseFailure) -> StoreUnavailable:
 
 
 def _log_outage(alias: str, error: Exception) -> None:
-    advice = advise_to_migrate(alias) if is_missing(error) else f"Run manage.py check --database {alias} for details."
-    cause = error_class(error)
+    cause, advice = error_class(error), f"Run manage.py check --database {alias} for details."
+    if is_missing(error):
+        # Only the first line, which names what is missing. The next ones quote the statement.
+        cause, advice = f"{cause}: {error}".splitlines()[0], explain_schema(connections[alias])
     # Only the message says why there is no session, or that MariaDB or SQLite is locked. Others may quote a row.
-    if is_out_of_reach(error) or (cause.startswith("OperationalError") and may_pass(error)):
+    elif is_out_of_reach(error) or (cause.startswith("OperationalError") and may_pass(error)):
         cause = f"{cause}: {error}"
     logger.error("Keys cannot be kept on %r: %s. %s", alias, cause, advice)
 
@@ -271,17 +271,37 @@ def _log_refusal(id: UUID, error: IdempotencyError) -> None:
         logger.info("%s is refused: %s.", id, error.slug)
 
 
-def _check_same_request(record: Record, row: ClaimRow) -> None:
-    """Check that the record belongs to this request.
+def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Replay | None:
+    """Return the response of a record that belongs to this request, or None if the record is in flight."""
+    _check_same_request(record, attempt.row, request)
+    if record.response is None:
+        return None
+    if record.fingerprint_scheme == SCHEME_OF_FORMAT_1:
+        from ..compat.records.rules import note_packing
+
+        return Replay(note_packing(record.response, attempt.policy))
+    return Replay(record.response)
+
+
+def _check_same_request(record: Record, row: ClaimRow, request: KeyedRequest) -> None:
+    """Check that the record belongs to this request, by the rules that it was made with.
 
     :raises KeyReused: it belongs to a request with other content, which may have taken effect.
     :raises StoreUnavailable: the two cannot be compared.
     """
+    scheme = record.fingerprint_scheme
+    if scheme == SCHEME_OF_TOMBSTONES:
+        from ..compat.records.rules import refuse_expired
+
+        refuse_expired()
     if (record.scope, record.key) != (row.scope, row.key):
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
-    if record.fingerprint_scheme != row.fingerprint_scheme:
-        raise StoreUnavailable(f"{record.id} was fingerprinted by another version of the package")
-    if record.fingerprint != row.fingerprint and not record.is_vacant:
+    if record.is_vacant:
+        return
+    own = row.fingerprint if scheme == row.fingerprint_scheme else request.fingerprint_by(scheme)
+    if own is None:
+        raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
+    if record.fingerprint != own:
         raise KeyReused
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -69,6 +70,8 @@ class PhasedClaim(CommittedClaim):
         if now is None or now.owner_token != self.row.owner_token:
             return False  # It is taken over again, or a replica has answered, which may lack steps.
         self.progress = now.progress
+        # An operation that has begun keeps the rules of its record, and so its derived keys.
+        self.row = replace(self.row, fingerprint=now.fingerprint, fingerprint_scheme=now.fingerprint_scheme)
         return True
 
     @property

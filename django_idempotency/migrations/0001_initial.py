@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-from django_idempotency.storage.schema import CreateExactTable, CreateKeyTable
+from ._initial import CreateExactTable, CreateKeyTable
 
 
 class Migration(migrations.Migration):

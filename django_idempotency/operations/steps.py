@@ -23,6 +23,7 @@ from ..core.contexts import contextmanager
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable, as_document
 from ..core.errors import NeedsReview, OutcomeUnknown
+from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import is_header_name, may_be_replayed
 from ..core.operations import Definition, may_send_again, overdue
 from ..core.progress import Progress, Step, StepKind
@@ -75,7 +76,14 @@ class Op:
 
     def derived_key(self, step: str) -> str:
         """Return the key that :meth:`call` passes to the function of this step."""
-        return derive_key(self._claim.row.scope, self._claim.row.key, step)
+        row, recorded = self._claim.row, self._progress.step(step)
+        if recorded is not None and recorded.key is not None:
+            return recorded.key
+        if row.fingerprint_scheme == SCHEME_OF_FORMAT_1:
+            from ..compat.records.rules import derive_key_of_format_1
+
+            return derive_key_of_format_1(row.scope, row.key, step)
+        return derive_key(row.scope, row.key, step)
 
     def phase(self, name: str, fn: Callable[[], Any]) -> Any:
         """Run ``fn`` in a transaction that commits together with its result.

@@ -36,6 +36,7 @@ _STATES = {
     1043: "08004",  # the handshake has failed
     1045: "08004",  # access denied
     1053: "57P01",  # the server is shut down
+    1054: "42703",  # a column is missing
     1129: "08004",  # the host is blocked
     1130: "08004",  # the host is not allowed
     1135: "08004",  # the server cannot start another thread

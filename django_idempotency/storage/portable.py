@@ -10,7 +10,7 @@ from datetime import datetime, timedelta, timezone
 from functools import partial
 from uuid import UUID
 
-from django.db import IntegrityError, models, transaction
+from django.db import IntegrityError, connections, models, transaction
 from django.db.models import Case, Q, When
 from django.db.models.functions import Coalesce, Least
 
@@ -29,6 +29,7 @@ from ..core.states import (
 )
 from ..models import IdempotencyKey
 from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
+from .schema import refuse_format_1
 
 
 class PortableStore:
@@ -37,9 +38,13 @@ class PortableStore:
 
     def __init__(self, alias: str) -> None:
         self.alias = alias
+        self._may_have_format_1 = connections[alias].vendor == "sqlite"
 
     @property
     def _keys(self) -> models.QuerySet[IdempotencyKey]:
+        if self._may_have_format_1:
+            refuse_format_1(connections[self.alias])
+            self._may_have_format_1 = False
         return IdempotencyKey.objects.using(self.alias)
 
     def claim(

@@ -1,7 +1,7 @@
 """Keys on PostgreSQL, in a table with two levels of partitions.
 
 A claim needs several queries. They are in a function on the server, so that they take one round trip and their plans
-are kept for the session, also behind PgBouncer. Each function is a file in ``sql/``. After its release a file is not
+are kept for the session, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file is not
 edited: the next version of the function is a new file.
 """
 

@@ -1,13 +1,14 @@
-"""The migration operation that creates the table of keys."""
+"""Recognise a schema that this version cannot use, and say why."""
 
 from __future__ import annotations
 
-from importlib import resources
-from typing import Any
+from contextlib import suppress
 
-from django.db.backends.base.schema import BaseDatabaseSchemaEditor
-from django.db.migrations import CreateModel
+from django.db import Error as DatabaseFailure, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.migrations.loader import MigrationLoader
 
+from ..core.errors import StoreUnavailable
 from ..core.wording import advise_to_migrate
 from .errors import sqlstate
 
@@ -21,11 +22,14 @@ FUNCTIONS = (
     "take_over_v1",
     "advance_v1",
 )
+"""The functions that this version calls on PostgreSQL."""
+
+_OF_FORMAT_1 = "idempotency_tombstone"
 
 
 def is_missing(error: Exception) -> bool:
-    """Return ``True`` if a statement failed because the migrations have not been applied, ``False`` otherwise."""
-    return sqlstate(error) in {"42P01", "42883"} or f"{error}".startswith("no such table")  # SQLite
+    """Return ``True`` if a statement failed for lack of a table, a column or a function, ``False`` otherwise."""
+    return sqlstate(error) in {"42P01", "42703", "42883"} or f"{error}".startswith(("no such table", "no such column"))
 
 
 def advise_if_missing(error: Exception, alias: str) -> str:
@@ -33,57 +37,28 @@ def advise_if_missing(error: Exception, alias: str) -> str:
     return f" {advise_to_migrate(alias)}" if is_missing(error) else ""
 
 
-# No index but the primary key: a write that took another one could wait for rows of other keys.
-_EXACTLY = "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin, ENGINE = InnoDB"
+def explain_schema(connection: BaseDatabaseWrapper) -> str:
+    """Return how the schema differs from what this version expects, and what to do about it."""
+    with suppress(DatabaseFailure), transaction.atomic(using=connection.alias):
+        if _OF_FORMAT_1 in connection.introspection.table_names(include_views=True):
+            return _explain_format_1(connection.alias)
+        loader = MigrationLoader(connection)
+        unknown = loader.applied_migrations.keys() - loader.disk_migrations.keys()
+        if later := sorted(name for app, name in unknown if app == "django_idempotency"):
+            return f"A later version of the package has changed the tables ({', '.join(later)}). Deploy that version."
+    return advise_to_migrate(connection.alias)
 
 
-class CreateExactTable(CreateModel):
-    """``CreateModel``, but on MariaDB texts are the same only if all their characters are.
+def refuse_format_1(sqlite: BaseDatabaseWrapper) -> None:
+    """Call this before a process uses keys on SQLite. No statement would fail there, and no record would be found.
 
-    Otherwise ``alice`` and ``Alice`` would be one caller, and so would ``alice`` with a space behind it.
+    :raises StoreUnavailable: the database has not been converted.
     """
-
-    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        super().database_forwards(app_label, schema_editor, from_state, to_state)
-        connection, model = schema_editor.connection, to_state.apps.get_model(app_label, self.name)
-        # Not on MySQL, which holds no keys and lacks this collation. A project may have one for something else.
-        is_mariadb = connection.vendor == "mysql" and connection.mysql_is_mariadb
-        if is_mariadb and self.allow_migrate_model(connection.alias, model):
-            schema_editor.execute(f"ALTER TABLE {self.options['db_table']} {_EXACTLY}", params=None)
+    sqlite.ensure_connection()
+    with sqlite.wrap_database_errors:  # Past Django, or the first test of a project would count one more query.
+        if sqlite.connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", [_OF_FORMAT_1]).fetchall():
+            raise StoreUnavailable(_explain_format_1(sqlite.alias))
 
 
-class CreateKeyTable(CreateExactTable):
-    """``CreateModel``, but on PostgreSQL the table has two levels of partitions.
-
-    ``makemigrations`` sees an ordinary model. The end of ``migrate`` makes the first partitions for sealed records.
-    """
-
-    def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        if self._is_partitioned(app_label, schema_editor, to_state):
-            for statement in _read_statements():
-                # The editor of django-multitenant would cut the body of a function at each semicolon.
-                BaseDatabaseSchemaEditor.execute(schema_editor, statement, params=None)
-        else:
-            super().database_forwards(app_label, schema_editor, from_state, to_state)
-
-    def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        if self._is_partitioned(app_label, schema_editor, from_state):
-            for function in FUNCTIONS:
-                schema_editor.execute(f"DROP FUNCTION idempotency_{function}", params=None)
-            schema_editor.execute("DROP TABLE idempotency_key", params=None)
-        else:
-            super().database_backwards(app_label, schema_editor, from_state, to_state)
-
-    def _is_partitioned(self, app_label: str, schema_editor: Any, state: Any) -> bool:
-        connection = schema_editor.connection
-        model = state.apps.get_model(app_label, self.name)
-        return connection.vendor == "postgresql" and self.allow_migrate_model(connection.alias, model)
-
-
-def _read_statements() -> list[str]:
-    """Return each statement by itself, because a connection that prepares them takes only one at a time."""
-    return [*_read_script("tables").split(";\n\n"), *map(_read_script, FUNCTIONS)]
-
-
-def _read_script(name: str) -> str:
-    return resources.files(__package__).joinpath("sql", f"{name}.sql").read_text(encoding="utf-8")
+def _explain_format_1(alias: str) -> str:
+    return f"The tables have format 1, of an earlier version. Stop its workers. {advise_to_migrate(alias)}"

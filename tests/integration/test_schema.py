@@ -12,8 +12,9 @@ from django.db import connections, migrations
 from django.db.migrations.state import ProjectState
 
 from django_idempotency.core.states import Verdict
+from django_idempotency.migrations._initial import CreateKeyTable
 from django_idempotency.models import IdempotencyKey, OutcomeCount
-from django_idempotency.storage.schema import FUNCTIONS, CreateKeyTable
+from django_idempotency.storage.schema import FUNCTIONS
 from tests.support.keys import Keys, new_claim
 from tests.support.laboratory import LaboratoryFile
 

@@ -1,0 +1,136 @@
+"""The fingerprint that format 1 gave a request."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+from urllib.parse import parse_qsl
+
+from django.core.exceptions import SuspiciousOperation
+from django.http.multipartparser import MultiPartParserError
+from django.utils.datastructures import MultiValueDict
+
+from ...core.fingerprint import FORM, MULTIPART, Body, Content, EmptyBody, FingerprintRules, JsonBody, digest_stream
+from ...http.arguments import as_text
+from ...scopes import by_user
+from . import canonical
+from .principals import name_as_format_1
+
+
+def fingerprint_of_format_1(request: Any, content: Content, rules: FingerprintRules) -> bytes:
+    """Return the fingerprint, or no bytes for a request that format 1 refused.
+
+    :param request: as the view gets it. It has what ``content`` keeps only as a digest.
+    :param content: has what an override of ``get_idempotency_fingerprint`` has changed.
+    """
+    in_path, in_query = _find_version_names(request)
+    query = parse_qsl(content.query, keep_blank_values=True, encoding="latin-1")
+    headers = ((name.lower(), value.strip(" \t")) for name, value in content.headers)
+    is_user = content.principal == (by_user(request) or "")
+    try:
+        document = {
+            "scheme": 1,
+            "method": content.method.partition(" ")[0].upper(),
+            "url": {name: text for name, text in _read_url(request, content) if name != in_path},
+            "query": _grouped(pair for pair in query if pair[0] != in_query),
+            "principal": name_as_format_1(getattr(request, "user", None)) if is_user else content.principal,
+            "headers": _grouped(pair for pair in headers if pair[0] in rules.headers),
+            "body": _read_body(request, content.body, rules),
+        }
+        return hashlib.sha256(canonical.write(document)).digest()
+    except (ValueError, RecursionError, SuspiciousOperation, MultiPartParserError):
+        return b""
+
+
+def _find_version_names(request: Any) -> tuple[str | None, str | None]:
+    """Return the argument and the query parameter with the version. They were skipped without allowed_versions too."""
+    scheme: Any = getattr(request, "versioning_scheme", None)
+    return (
+        scheme.version_param if _inherits(scheme, "URLPathVersioning") else None,
+        scheme.version_param if _inherits(scheme, "QueryParameterVersioning") else None,
+    )
+
+
+def _inherits(value: object, name: str) -> bool:
+    return any(cls.__name__ == name for cls in type(value).__mro__)
+
+
+def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
+    arguments = getattr(request.resolver_match, "kwargs", {})
+    for name, text in content.url_kwargs.items():
+        # It compared no path, site, schema or database, and no positional arguments of the REST framework.
+        if not name.startswith("the ") and not (name.isdecimal() and hasattr(request, "parsers")):
+            yield name, as_text(arguments[name]) if isinstance(arguments.get(name), dict | list) else text
+
+
+def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:
+    media_type = _without_parameters(request.content_type)
+    if isinstance(body, EmptyBody):
+        return ["empty"]
+    if hasattr(request, "parsers"):
+        parser = request.negotiator.select_parser(request, request.parsers)
+        if _inherits(parser, "FileUploadParser") or (parser and media_type == MULTIPART):
+            return _read_upload(request.data, request.FILES, rules)
+    elif media_type == MULTIPART and request.method == "POST":
+        return _read_upload(request.POST, request.FILES, rules)
+    raw = body.raw if isinstance(body, JsonBody) else request.body
+    if isinstance(body, JsonBody) or media_type == "application/json" or media_type.endswith("+json"):
+        return ["json", rules.prune(canonical.parse(raw))]
+    if media_type == FORM:
+        fields = parse_qsl(raw.decode(errors="surrogateescape"), keep_blank_values=True, errors="surrogateescape")
+        return ["form", _compared(fields, rules)]
+    return ["opaque", media_type, len(raw), hashlib.sha256(raw).hexdigest()]
+
+
+def _read_upload(data: Any, files: Any, rules: FingerprintRules) -> list[Any]:
+    uploads = {id(upload) for _, upload in _pairs(files)}  # The REST framework has them in its data too.
+    fields = [
+        (name, value if isinstance(value, str) else f"\0{json.dumps(_plain(value), sort_keys=True)}")
+        for name, value in _pairs(data)
+        if not uploads.issuperset(map(id, value if isinstance(value, list) and value else [value]))
+    ]
+    described = [
+        (name, [file.name or "", _without_parameters(file.content_type), file.size, digest_stream(file)])
+        for name, file in _pairs(files)
+    ]
+    return ["multipart", _compared(fields, rules), _compared(described, rules)]
+
+
+def _pairs(data: Any) -> list[tuple[str, Any]]:
+    if isinstance(data, MultiValueDict):
+        return [(name, value) for name, values in data.lists() for value in values]
+    if isinstance(data, Mapping):
+        return [(str(name), value) for name, value in data.items()]
+    return [("", data)] if data else []
+
+
+def _plain(value: Any) -> Any:
+    """Return as JSON what a parser of the project has made of a field."""
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if isinstance(value, Mapping):
+        members = value.lists() if isinstance(value, MultiValueDict) else value.items()
+        return {str(name): _plain(each) for name, each in members}
+    if isinstance(value, list | tuple):
+        return [_plain(each) for each in value]
+    if hasattr(value, "read"):
+        return [getattr(value, "name", ""), getattr(value, "content_type", ""), digest_stream(value), value.size]
+    return [type(value).__name__, str(value)]
+
+
+def _without_parameters(content_type: str | None) -> str:
+    return (content_type or "").partition(";")[0].strip().lower()
+
+
+def _compared(fields: Iterable[tuple[str, Any]], rules: FingerprintRules) -> Any:
+    # Not by rules.counts(), to which brackets in a name are a path.
+    return rules.prune({**_grouped(fields)})
+
+
+def _grouped(pairs: Iterable[tuple[str, Any]]) -> dict[str, list[Any]]:
+    grouped: dict[str, list[Any]] = {}
+    for name, value in pairs:
+        grouped.setdefault(name, []).append(value)
+    return grouped
