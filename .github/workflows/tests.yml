@@ -34,4 +34,8 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade test and the check of the API take releases from git.
+      # The checkout belongs to the user of the runner, and the container runs as root.
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -1,0 +1,23 @@
+"""``python -m tests.api``: fail if a program that was written against the latest release would break."""
+
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.api.comparison import describe, find_breaks
+from tests.support.releases import FORMATS, ROOT, export
+
+
+def main() -> None:
+    commit = FORMATS[max(FORMATS)]
+    with TemporaryDirectory() as folder:
+        release = export(commit, Path(folder))
+        # By the docs of the release: deleting a page takes no promise back.
+        old, new = (describe(project, release / "docs") for project in (release, ROOT))
+    if breaks := find_breaks(old, new):
+        sys.exit("\n  ".join([f"Programs written against {commit[:8]} would break. Keep these working:", *breaks]))
+    print(f"The API of {commit[:8]} holds: {len(old['signatures'])} signatures, {len(old['facts'])} other facts.")
+
+
+if __name__ == "__main__":
+    main()
