@@ -55,7 +55,8 @@ def _functions(cursor):
 def _from_django(cursor):
     for table in connection.introspection.table_names(cursor, include_views=True):
         for column in connection.introspection.get_table_description(cursor, table):
-            yield f"column {table} {column}"
+            # On MariaDB the display size is that of the values in the first row.
+            yield f"column {table} {column._replace(display_size=None)}"
         for name, constraint in connection.introspection.get_constraints(cursor, table).items():
             yield f"constraint {table} {name} {sorted(constraint.items())}"
     # Django reports neither the condition of an index nor that of a check.
