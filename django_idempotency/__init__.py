@@ -8,6 +8,8 @@ from .core.states import IdempotencyMode
 
 __version__ = "0.1.0"
 
+__path__.append(f"{__path__[0]}/compat/modules")  # the import paths of format 1
+
 __all__ = [
     "BodyCodec",
     "Decision",

@@ -327,6 +327,11 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
     :returns: how many claims had each outcome, by database.
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """
+    if isinstance(database, int):
+        from .compat.deprecation import warn
+
+        warn("The limit as the first argument of sweep", "limit=...")
+        database, limit = None, database
     deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
 
     def sweep_one(alias: str) -> dict[str, int]:

@@ -171,6 +171,10 @@ def current() -> Settings:
     values, faults = _read()
     if faults:
         raise ImproperlyConfigured(" ".join(f"{message} {hint}" for message, hint in faults))
+    if "TOMBSTONES" in values:
+        from .compat.settings import SettingsWithTombstones
+
+        return SettingsWithTombstones(values)
     return Settings(values)
 
 
@@ -182,15 +186,20 @@ def _read() -> tuple[dict[str, Any], list[tuple[str, str]]]:
         return values, [("IDEMPOTENCY must be a dictionary.", f"It is a {type(configured).__name__}.")]
     faults = []
     for name, value in configured.items():
-        if name not in SETTINGS:
+        setting = SETTINGS.get(name)
+        if setting is None:
+            from .compat.settings import find_setting
+
+            setting = find_setting(name)
+        if setting is None:
             nearest = get_close_matches(str(name).upper(), SETTINGS, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(sorted(SETTINGS))}."
             faults.append((f"IDEMPOTENCY has an unknown key {name!r}.", hint))
-        elif value is not None or SETTINGS[name].default is not None:
+        elif value is not None or setting.default is not None:
             try:
-                values[name] = SETTINGS[name].validate(f"IDEMPOTENCY[{name!r}]", value)
+                values[name] = setting.validate(f"IDEMPOTENCY[{name!r}]", value)
             except PolicyError as error:
-                faults.append((str(error), SETTINGS[name].help))
+                faults.append((str(error), setting.help))
     usual, longest = values["RETENTION"], values["MAX_RETENTION"]
     if not faults and usual > longest:
         faults.append(
@@ -201,6 +210,12 @@ def _read() -> tuple[dict[str, Any], list[tuple[str, str]]]:
 
 class Settings:
     """The validated values as attributes, such as ``current().RETENTION``."""
+
+    # Only projects of format 1 set these.
+    COUNTS_RETENTION: timedelta | None = None
+    DETACH_TIMEOUT: timedelta | None = None
+    REPLAYED_HEADER: str | None = None
+    STRICT_KEYS = False
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.__dict__.update(values)

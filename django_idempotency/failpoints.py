@@ -62,6 +62,11 @@ def arm(specification: str) -> None:
     for entry in filter(None, specification.split(",")):
         point, _, rest = entry.strip().partition(":")
         action, _, path = rest.partition("@")
+        if point == "after_batch":
+            from .compat.deprecation import warn
+
+            point = "after_chunk"
+            warn("The failpoint after_batch", point)
         if point.partition("/")[0] not in POINTS or action not in _ACTIONS:
             raise ValueError(
                 f"{VARIABLE}: {entry!r} is not point:action[@path] with a point of {', '.join(POINTS)} "

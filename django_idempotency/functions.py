@@ -91,7 +91,7 @@ def once(
             endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, "RUN")
             content = Content("RUN", principal, JsonBody(json.dumps(arguments).encode()))
             request = KeyedRequest(build_scope(principal, endpoint), check_key(own_key), content)
-            return work.unpack(_run(request, current().resolve(policy), lambda: work.act(bound)))
+            return work.unpack(run_under_key(request, current().resolve(policy), lambda: work.act(bound)))
 
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
@@ -218,7 +218,7 @@ def _register(name: str, function: Any) -> None:
     _functions[name] = origin
 
 
-def _run(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
+def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
     connection, transactions = connections[database_for(policy, request.scope)], RequestTransactions(joins=True)
     depth = len(connection.atomic_blocks)
     try:

@@ -16,6 +16,8 @@ from django.http import QueryDict
 from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.utils.encoding import force_bytes
 
+from .conf import current
+from .core.errors import MalformedKey
 from .core.fingerprint import FORM, MULTIPART, looks_like_json
 from .core.keys import parse_key
 
@@ -53,6 +55,8 @@ def from_header(name: str) -> KeyFinder:
         raw = request.META.get(meta_name)
         if raw is None:
             return None
+        if current().STRICT_KEYS and name == current().HEADER and not str(raw).lstrip().startswith('"'):
+            raise MalformedKey("it is not in double quotes")
         # A middleware may have put a number there, and a test client puts anything.
         return parse_key(str(raw) if isinstance(raw, str | int | UUID) and not isinstance(raw, bool) else "")
 

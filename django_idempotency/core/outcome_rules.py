@@ -18,6 +18,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
 
+from .former_fields import former_field
+
 
 class Decision(str, Enum):
     SEAL = "seal"
@@ -29,6 +31,7 @@ RELEASED_STATUSES = frozenset({400, 401, 403, 404, 405, 406, 408, 412, 413, 415,
 routing, throttling, locks and preconditions (RFC 9110, RFC 4918, RFC 6585, RFC 8470)."""
 
 
+@former_field("release")
 @dataclass(frozen=True, eq=False)  # Mappings and callables cannot be hashed.
 class OutcomeRules:
     """Decides whether a response is recorded (SEAL) or releases the key (RELEASE).

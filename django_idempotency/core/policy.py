@@ -12,6 +12,7 @@ from typing import Any
 
 from .errors import without_arguments
 from .fingerprint import FingerprintRules
+from .former_fields import former_field
 from .headers import PACKED, SENDFILE
 from .outcome_rules import OutcomeRules
 from .states import IdempotencyMode, RecordedResponse
@@ -45,6 +46,7 @@ class BodyCodec:
             raise PolicyError("BodyCodec: pack and unpack must be callables from bytes to bytes.")
 
 
+@former_field("operation")
 @dataclass(frozen=True, kw_only=True)
 class IdempotencyPolicy:
     """How an endpoint handles idempotency keys. A field that is None takes the value of the setting of its name.
@@ -134,7 +136,7 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
     """
     known = IdempotencyPolicy.__dataclass_fields__
     for name in fields:
-        if name not in known:
+        if name not in known and name != "operation":
             nearest = get_close_matches(name, known, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(known)}."
             raise PolicyError(f"IdempotencyPolicy has no field {name!r}. {hint}")
@@ -161,6 +163,7 @@ def apply_decorator(target: Any, fields: dict[str, Any], protect: Callable[[Any,
     return lambda decorated: protect(decorated, policy)
 
 
+@former_field("operation")
 @dataclass(frozen=True, kw_only=True)
 class ResolvedPolicy:
     """A policy whose fields are all filled in."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from inspect import getattr_static, isfunction
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import iscoroutinefunction
@@ -15,6 +16,7 @@ from rest_framework.settings import api_settings
 from rest_framework.versioning import NamespaceVersioning, QueryParameterVersioning, URLPathVersioning
 from rest_framework.views import APIView
 
+from ..core.arguments import find_misfit
 from ..core.errors import IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, ResolvedPolicy
@@ -46,6 +48,11 @@ class IdempotencyMixin(_Base):
         if not isinstance(cls.idempotency_policy, IdempotencyPolicy | None):
             raise TypeError(f"{cls.__name__}.idempotency_policy must be an IdempotencyPolicy or None.")
         _validate_marks(cls)
+        hook = getattr_static(cls, "get_idempotency_key")
+        if isfunction(hook) and find_misfit(hook, "self", "request", "policy"):
+            from ..compat.hooks import adapt_key_hook
+
+            adapt_key_hook(cls)
 
     @classmethod
     def as_view(cls, *args: Any, **initkwargs: Any) -> Any:
@@ -80,7 +87,7 @@ class IdempotencyMixin(_Base):
         """
         return self.idempotency_policy
 
-    def get_idempotency_key(self, request: Request, policy: ResolvedPolicy) -> str | None:
+    def get_idempotency_key(self, request: Request, policy: ResolvedPolicy | None = None) -> str | None:
         """Return the client's key, or None. A text gets 400 unless it has 1 to 255 printable ASCII characters.
 
         To read the key from another place, set ``key`` in the policy instead of overriding this method. The OpenAPI
@@ -89,6 +96,10 @@ class IdempotencyMixin(_Base):
 
         :raises MalformedKey: the request has a value for the key that is no key.
         """
+        if policy is None:
+            from ..compat.hooks import find_omitted_policy
+
+            policy = find_omitted_policy(self)
         return read_key(_django_request(request), policy.key, request)
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:

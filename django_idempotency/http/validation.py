@@ -6,6 +6,7 @@ A view is refused if a replay could skip its access control, or if its keys coul
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from inspect import unwrap
 from types import CodeType, FunctionType, MethodType
 from typing import Any
@@ -207,16 +208,24 @@ def _find_base(classes: tuple[type, ...]) -> str | None:
     return next((base.__name__ for base in classes if base.__module__ in modules), None)
 
 
-def validate_name(view: Any) -> None:
-    """Check that no other view can have the same name. A system check finds two classes of one name.
+_named_views: dict[str, Any] = {}
+"""The first view of each name that others can have too. It stays here, because its records outlive it."""
 
-    :raises TypeError: another view can. One key would get the same response from both.
+
+def validate_name(view: Any) -> None:
+    """Check that no other view has the same name. A system check finds two classes of one name.
+
+    :raises TypeError: another view has. One key would get the same response from both.
     """
     name = dotted_path(view)
     if isinstance(view, type) or is_dummy(view):  # After a dummy, the real view comes with each request.
         return
-    if "<" in name or not isinstance(unwrap(view), FunctionType):
+    if "<" not in name and isinstance(unwrap(view), FunctionType):
+        return
+    if isinstance(view, partial) and not (view.args or view.keywords):
+        view = view.func  # method_decorator makes a new one for each call.
+    if _named_views.setdefault(name, view) != view:
         raise TypeError(
-            f"Other views can be named {name} too, and one key would get the same response from all of them. Set a "
-            "name in the policy of this view, such as endpoint='refund'."
+            f"Another view is named {name} too, and one key would get the same response from both. Set a name in the "
+            "policy of this view, such as endpoint='refund'."
         )

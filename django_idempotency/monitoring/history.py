@@ -156,7 +156,7 @@ def record_oldest(alias: str) -> None:
 
 def delete_old(alias: str) -> None:
     """Delete what is older than :data:`KEPT_FOR`."""
-    before = as_stored(datetime.now(timezone.utc) - KEPT_FOR, alias)
+    before = as_stored(datetime.now(timezone.utc) - (current().COUNTS_RETENTION or KEPT_FOR), alias)
     for model in (OutcomeCount, OldestInFlight):
         # Without signals. A receiver for all models, such as that of an audit log, may not expect a composite key.
         model.objects.using(alias).filter(minute__lt=before)._raw_delete(alias)  # noqa: SLF001

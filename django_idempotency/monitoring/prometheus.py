@@ -44,14 +44,18 @@ AGES = Histogram(
     buckets=(1, 10, 60, 600, _HOUR, 6 * _HOUR, _DAY, 3 * _DAY, 7 * _DAY, 30 * _DAY),
 )
 
+# An alert on a gauge that is gone would be silent for ever.
+_FORMER_GAUGES = {"stuck": "stale", "left_to_a_person": "needs_review"}
+
 
 class GaugesOfDatabases(Collector):
     """Reads the gauges of each of the setting DATABASES. If one does not answer, it has no gauges in this scrape."""
 
     def describe(self) -> list[GaugeMetricFamily]:
+        helps = {each.name: each.metadata["help"] for each in fields(Gauges)}
+        helps |= {old: f"Deprecated. Use django_idempotency_{new}." for old, new in _FORMER_GAUGES.items()}
         return [
-            GaugeMetricFamily(f"django_idempotency_{each.name}", each.metadata["help"], labels=["database"])
-            for each in fields(Gauges)
+            GaugeMetricFamily(f"django_idempotency_{name}", text, labels=["database"]) for name, text in helps.items()
         ]
 
     def collect(self) -> list[GaugeMetricFamily]:
@@ -66,7 +70,8 @@ class GaugesOfDatabases(Collector):
                 logger.warning("No gauges of %r: %s.%s", alias, error_class(error), advise_if_missing(error, alias))
                 drop_if_broken(connection)
                 continue
-            for (name, value), family in zip(vars(found).items(), families, strict=True):
+            values = vars(found) | {old: getattr(found, new) for old, new in _FORMER_GAUGES.items()}
+            for (name, value), family in zip(values.items(), families, strict=True):
                 if value is not None or name == "oldest_in_flight_seconds":
                     family.add_metric([alias], value or 0)
         return families

@@ -25,3 +25,12 @@ __all__ = [
     "derive_key",
     "operation",
 ]
+
+
+def __getattr__(name: str) -> type[MisusedOperation]:
+    if name != "Misused":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from ..compat.deprecation import warn
+
+    warn("Misused", "MisusedOperation")
+    return MisusedOperation

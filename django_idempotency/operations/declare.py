@@ -51,6 +51,12 @@ class Operation:
         self._check_policy(current().resolve(self.definition.policy), claim)
         return run(claim, self.definition, parameters)
 
+    def run(self, *, scope: str, key: str, parameters: dict[str, Any]) -> Answer:
+        """Deprecated. Use ``@once``."""
+        from ..compat.operations import run_operation
+
+        return run_operation(self, scope, key, parameters)
+
     def _check_policy(self, ours: ResolvedPolicy, claim: PhasedClaim) -> None:
         """Compare the policy of the operation with that of its view.
 
@@ -58,6 +64,10 @@ class Operation:
 
         :raises MisusedOperation: they differ.
         """
+        if (ours.retention, ours.max_response_bytes) != (claim.policy.retention, claim.policy.max_response_bytes):
+            from ..compat.operations import adopt_terms
+
+            claim.policy = adopt_terms(claim.policy, ours)
         name, view = self.definition.name, claim.policy
         # The rules of the settings are for requests, and those of an operation for its parameters.
         own_rules = ("fingerprint",) if self.definition.policy.fingerprint else ()
@@ -130,7 +140,7 @@ def operation(
 _LONGEST_NAME = 255  # the length of the column
 _check_duration = duration(minimum=timedelta(milliseconds=1))
 _FIELDS = {"lease", "max_wait", "retention", "max_response_bytes", "body_codec", "using", "fingerprint"}
-FIELDS_OF_A_VIEW = IdempotencyPolicy.__dataclass_fields__.keys() - _FIELDS
+FIELDS_OF_A_VIEW = {*IdempotencyPolicy.__dataclass_fields__, "operation"} - _FIELDS
 
 
 def _check(name: str, options: dict[str, Any], fields: dict[str, Any]) -> None:

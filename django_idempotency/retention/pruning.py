@@ -16,6 +16,7 @@ from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import QuerySet
 
+from ..conf import current
 from ..core.states import State
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
@@ -100,7 +101,7 @@ def prune(alias: str, *, dry_run: bool = False, progress: ShowProgress = lambda 
         yield from _prune_rows(alias, dry_run, progress)
         return
     with own_connection(alias) as connection:
-        if not dry_run and not removal.begin(connection, patience=DETACH_TIMEOUT):
+        if not dry_run and not removal.begin(connection, patience=current().DETACH_TIMEOUT or DETACH_TIMEOUT):
             raise AnotherPruner
         try:
             yield from _prune_partitions(connection, dry_run)
@@ -124,7 +125,7 @@ _OUTCOMES_WITHOUT_ACTION = {
 
 
 def _prune_partitions(connection: BaseDatabaseWrapper, dry_run: bool) -> Iterator[PruneResult]:
-    patience = DETACH_TIMEOUT
+    patience = current().DETACH_TIMEOUT or DETACH_TIMEOUT
     for planned in plan_actions(list_partitions(connection), removal.trusted_now(connection)):
         if dry_run or planned.action in (Action.KEEP, Action.REVIEW):
             outcome, reason = _OUTCOMES_WITHOUT_ACTION[planned.action], planned.reason

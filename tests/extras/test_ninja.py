@@ -532,7 +532,7 @@ def routed():
 
 REFUSED = {
     "an asynchronous stream": (lambda api: idempotent(stream), "cannot be recorded"),
-    "a lambda": (lambda api: idempotent(lambda request: None), "endpoint="),
+    "two lambdas": (lambda api: [idempotent(lambda request: None) for _ in range(2)], "endpoint="),
     "a class": (lambda api: idempotent(Payment), "protects functions"),
     "above api.post": (lambda api: idempotent(api.post("/")(new())), "goes below @api.post"),
     "above decorate_view": (

@@ -161,3 +161,15 @@ report(RequestOutcome.NEW, "pay")
 asyncio.run(scrape())
 """
     assert 'django_idempotency_outcomes_total{endpoint="pay",outcome="new"} 1.0' in python(script)
+
+
+@pytest.mark.full
+def test_the_registry_of_format_1_has_its_label_and_its_gauges(committed):
+    script = """
+from django_idempotency.prometheus import registry
+report(RequestOutcome.NEW, "pay")
+print(generate_latest(registry()).decode())
+"""
+    found = samples(python(script))
+    assert found[(*outcome("pay", "new"), ("route", "pay"))] == 1
+    assert found[gauge("stuck")] == found[gauge("left_to_a_person")] == 0

@@ -359,11 +359,6 @@ REFUSED_WHEN_MADE = {
     "mixin, a handler that calls one that needs a login": lambda: view_class(
         IdempotencyMixin, CallsSuper, view_class(APIView, post=method_decorator(login_required)(handler()))
     ).as_view(),
-    "idempotent_view on a lambda": lambda: idempotent_view(lambda request: plain()),
-    "idempotent_view on a bound method": lambda: idempotent_view(Endpoint().run),
-    "idempotent_view on a bound method below a decorator": lambda: idempotent_view(with_wraps(Endpoint().run)),
-    "idempotent_view on a partial": lambda: idempotent_view(partial(plain, currency="EUR")),
-    "idempotent_view above a careless decorator": lambda: idempotent_view(without_wraps(plain_function())),
     "idempotent_view twice": lambda: idempotent_view(idempotent_view(plain_function())),
     "idempotent_view twice on an async function": lambda: idempotent_view(idempotent_view(async_function)),
     "idempotent_view on a subclass of a decorated class": lambda: idempotent_view(

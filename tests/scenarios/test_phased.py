@@ -636,8 +636,6 @@ def test_an_operation_with_a_key_of_its_own_runs_beside(site, pay, outside):
 
 
 TERMS = {
-    "retention": timedelta(days=3),
-    "max_response_bytes": 5,
     "body_codec": BodyCodec(pack=bytes, unpack=bytes),
     "fingerprint": FingerprintRules(headers=["X-Account"]),
 }
@@ -645,7 +643,7 @@ TERMS = {
 
 @pytest.mark.parametrize("name", TERMS)
 def test_terms_of_an_operation_that_its_view_does_not_know_are_refused(site, outside, name):
-    """A retry would be answered for another time, or for another request, than the operation says."""
+    """A retry would be answered with another body, or for another request, than the operation says."""
     put_up(site, viewset, three_lines(payment(outside, **{name: TERMS[name]})))
     with pytest.raises(MisusedOperation, match=f"different values of {name}"):
         raise site.send().exc_info[1]
