@@ -9,7 +9,8 @@ POSTGRESQL = """
 WITH tables AS (
     SELECT * FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind NOT IN ('i', 'I')
 )
-SELECT concat_ws(' ', 'table', relname, relkind, relpersistence, reloptions, relacl, pg_get_partkeydef(oid))
+SELECT concat_ws(' ', 'table', relname, relkind, relpersistence, relacl, pg_get_partkeydef(oid),
+                 ARRAY(SELECT unnest(reloptions) ORDER BY 1))
 FROM tables
 UNION ALL
 SELECT concat_ws(' ', 'column', relname, attname, format_type(atttypid, atttypmod), attnotnull, attstorage,
