@@ -7,7 +7,7 @@ the response is sent after the COMMIT.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from time import monotonic
 from uuid import UUID, uuid4
@@ -57,7 +57,7 @@ class KeyedRequest:
     :param content: what a retry with the same key must repeat.
     :param age: seconds since the client first sent the request, if it says so.
     :param counted_as: the outcome to report if the request runs, instead of NEW.
-    :param fingerprint_by: returns its fingerprint by another scheme, or None if it does not know that scheme.
+    :param origin: the request as a view gets it. The rules of an earlier scheme may need more than ``content``.
     """
 
     scope: str
@@ -65,7 +65,7 @@ class KeyedRequest:
     content: Content
     age: float | None = None
     counted_as: RequestOutcome | None = None
-    fingerprint_by: Callable[[int], bytes | None] = field(default=lambda _: None, repr=False)
+    origin: object = field(default=None, repr=False)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
     @property
@@ -273,7 +273,7 @@ def _log_refusal(id: UUID, error: IdempotencyError) -> None:
 
 def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the response of a record that belongs to this request, or None if the record is in flight."""
-    _check_same_request(record, attempt.row, request)
+    _check_same_request(record, attempt, request)
     if record.response is None:
         return None
     if record.fingerprint_scheme == SCHEME_OF_FORMAT_1:
@@ -283,13 +283,13 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     return Replay(record.response)
 
 
-def _check_same_request(record: Record, row: ClaimRow, request: KeyedRequest) -> None:
+def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
     """Check that the record belongs to this request, by the rules that it was made with.
 
     :raises KeyReused: it belongs to a request with other content, which may have taken effect.
     :raises StoreUnavailable: the two cannot be compared.
     """
-    scheme = record.fingerprint_scheme
+    row, scheme = attempt.row, record.fingerprint_scheme
     if scheme == SCHEME_OF_TOMBSTONES:
         from ..compat.records.rules import refuse_expired
 
@@ -298,8 +298,13 @@ def _check_same_request(record: Record, row: ClaimRow, request: KeyedRequest) ->
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
     if record.is_vacant:
         return
-    own = row.fingerprint if scheme == row.fingerprint_scheme else request.fingerprint_by(scheme)
-    if own is None:
+    if scheme == row.fingerprint_scheme:
+        own = row.fingerprint
+    elif scheme == SCHEME_OF_FORMAT_1:
+        from ..compat.records.fingerprints import fingerprint_of_format_1
+
+        own = fingerprint_of_format_1(request.origin, request.content, attempt.policy.fingerprint)
+    else:
         raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
     if record.fingerprint != own:
         raise KeyReused

@@ -39,7 +39,7 @@ from ..core.errors import (
     TransactionConflict,
     is_failure,
 )
-from ..core.fingerprint import SCHEME_OF_FORMAT_1, Content, EmptyBody
+from ..core.fingerprint import Content, EmptyBody
 from ..core.headers import RAISED
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -68,7 +68,7 @@ _REFUSALS_OF_DJANGO = (BadRequest, Http404, PermissionDenied, SuspiciousOperatio
 class KeySource:
     """Reads what belongs to a key from the request that a view gets. Frameworks override the methods.
 
-    They are called in this order. All but the first are called only if there is a key.
+    They are called in this order. The last two are called only if there is a key.
 
     :param args: the positional arguments of the view, and ``kwargs`` the others.
     """
@@ -87,13 +87,6 @@ class KeySource:
 
     def read_content(self) -> Content:
         return read_content(self.request, partial(by_user, self.request), self.args, self.kwargs, self.policy)
-
-    def fingerprint_by(self, content: Content, scheme: int) -> bytes | None:
-        if scheme != SCHEME_OF_FORMAT_1:
-            return None
-        from ..compat.records.fingerprints import fingerprint_of_format_1
-
-        return fingerprint_of_format_1(self.request, content, self.policy.fingerprint)
 
 
 class Exchange:
@@ -240,7 +233,7 @@ class Exchange:
             scope, content = build_scope(principal, source.endpoint), source.read_content()
         # The age comes last, because a slow upload makes the request older.
         age = age_on_arrival(self._request, key, source.policy)
-        return KeyedRequest(scope, key, content, age, fingerprint_by=partial(source.fingerprint_by, content))
+        return KeyedRequest(scope, key, content, age, origin=source.request)
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
         if threading.get_ident() != self._thread and policy.mode is not IdempotencyMode.PHASED:

@@ -32,6 +32,7 @@ from django.http import (
 from django.http.response import HttpResponseBase, HttpResponseRedirectBase
 from django.utils.cache import patch_vary_headers
 
+from ..conf import current
 from ..core.errors import ResponseNotStored, without_arguments
 from ..core.headers import SENDFILE, is_header_name, may_be_replayed
 from ..core.outcome_rules import declared_status
@@ -91,6 +92,8 @@ def replay(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequ
     """
     response = build_response(policy.unpack(recorded), request)
     response[REPLAYED] = "true"
+    if former := current().REPLAYED_HEADER:
+        response[former] = "true"
     return response
 
 

@@ -175,6 +175,11 @@ def test_tombstones_prolong_the_retention_of_each_policy(settings):
     assert conf.current().MAX_RETENTION.days == 9
 
 
+def test_replayed_header_marks_a_replay(settings):
+    configure(settings, "REPLAYED_HEADER", "X-Again")
+    assert [send(protect(pay), "k").get("X-Again") for _ in range(2)] == [None, "true"]
+
+
 def test_strict_keys_refuses_a_key_without_quotes(settings):
     configure(settings, "STRICT_KEYS", True)
     assert [send(protect(pay), key).status_code for key in ("k", '"k"')] == [400, 201]

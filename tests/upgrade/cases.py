@@ -21,7 +21,7 @@ def request(key, path, body=JSON, content_type="application/json"):
     return {"key": key, "path": path, "body": body, "content_type": content_type}
 
 
-SEALED = [
+SEALED = [request("user-without-a-row", "/token/")] + [
     request(f"{kind}-{name}", f"/{kind}/{path}", **content)
     for kind in KINDS
     for name, path, content in [

@@ -165,3 +165,36 @@ def test_an_unmigrated_format_1_database_gets_503_and_runs_nothing(release, fold
                 assert new.ask("post", **case)["status"] == 503
                 assert new.ask("effects_of", key=case["key"]) == effects
             assert re.search(r"^django_idempotency.*\bmigrate\b", new.log.read_text(), re.MULTILINE)
+
+
+def test_tombstones_and_operations_without_a_view_of_format_1_do_not_run_again(release, folder, monkeypatch):
+    monkeypatch.setenv("SHOP_TOMBSTONES", "1")
+    case = cases.request("buried", "/drf/default/")
+    with scratch_database(folder) as database:
+        with running(release(1), database, folder) as old:
+            old.ask("install")
+            result = old.ask("run_operation", key="job", intent="job")
+            assert old.ask("post", **case)["status"] == 201
+            if connection.vendor == "postgresql":
+                old.ask("execute", statement="CREATE TABLE graves PARTITION OF idempotency_tombstone DEFAULT")
+            old.ask("bury", key="buried")
+        with running(ROOT, database, folder) as new:
+            new.ask("migrate")
+            assert (new.ask("post", **case)["status"], runs(new, "buried")) == (422, 1)
+            assert new.ask("run_operation", key="job", intent="job") == result
+            assert new.ask("run_operation", key="job", intent="another") == "key-reused"
+            assert new.ask("days_left", key="job") == 31
+
+
+def test_the_schema_of_a_later_version_gets_503_and_is_named_in_the_log(folder):
+    case = cases.request("later", "/drf/default/")
+    with scratch_database(folder) as database, running(ROOT, database, folder) as worker:
+        worker.ask("install")
+        assert worker.ask("post", **case)["status"] == 201
+        for statement in (
+            "ALTER TABLE idempotency_key RENAME COLUMN fingerprint TO digest",
+            "INSERT INTO django_migrations (app, name, applied) VALUES ('django_idempotency', '0099_x', '2030-01-01')",
+        ):
+            worker.ask("execute", statement=statement)
+        assert (worker.ask("post", **case)["status"], runs(worker, "later")) == (503, 1)
+        assert "A later version of the package has changed the tables (0099_x)" in worker.log.read_text()

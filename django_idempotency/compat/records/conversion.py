@@ -6,10 +6,10 @@ from datetime import timedelta
 from typing import Any
 from uuid import UUID
 
-from django.conf import settings
 from django.db.models import F, Max
 from django.utils import timezone
 
+from ...conf import current
 from ...core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES
 from ...core.keys import uuid8
 from ...migrations._initial import FUNCTIONS, read_script
@@ -86,7 +86,7 @@ def _convert_layout(cursor: Any) -> None:
 def _convert_tombstones(cursor: Any, keys: Any) -> None:
     """Keep each key from running again for as long as format 1 would have. Without the setting, it ignored them."""
     is_partitioned = cursor.db.vendor == "postgresql"
-    if longer := getattr(settings, "IDEMPOTENCY", {}).get("TOMBSTONES"):
+    if longer := getattr(current(), "TOMBSTONES", None):
         now = timezone.now()
         if is_partitioned:
             cursor.execute("SELECT max(forget_at) FROM idempotency_tombstone")

@@ -22,7 +22,7 @@ from .principals import name_as_format_1
 def fingerprint_of_format_1(request: Any, content: Content, rules: FingerprintRules) -> bytes:
     """Return the fingerprint, or no bytes for a request that format 1 refused.
 
-    :param request: as the view gets it. It has what ``content`` keeps only as a digest.
+    :param request: as the view gets it, or None for a function. It has what ``content`` keeps only as a digest.
     :param content: has what an override of ``get_idempotency_fingerprint`` has changed.
     """
     in_path, in_query = _find_version_names(request)
@@ -58,26 +58,28 @@ def _inherits(value: object, name: str) -> bool:
 
 
 def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
-    arguments = getattr(request.resolver_match, "kwargs", {})
+    arguments = getattr(getattr(request, "resolver_match", None), "kwargs", {})
     for name, text in content.url_kwargs.items():
         # It compared no path, site, schema or database, and no positional arguments of the REST framework.
         if not name.startswith("the ") and not (name.isdecimal() and hasattr(request, "parsers")):
             yield name, as_text(arguments[name]) if isinstance(arguments.get(name), dict | list) else text
 
 
-def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:
-    media_type = _without_parameters(request.content_type)
+def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:  # noqa: PLR0911 - one for each kind
     if isinstance(body, EmptyBody):
         return ["empty"]
+    if isinstance(body, JsonBody):
+        return ["json", rules.prune(canonical.parse(body.raw))]
+    media_type = _without_parameters(request.content_type)
     if hasattr(request, "parsers"):
         parser = request.negotiator.select_parser(request, request.parsers)
         if _inherits(parser, "FileUploadParser") or (parser and media_type == MULTIPART):
             return _read_upload(request.data, request.FILES, rules)
     elif media_type == MULTIPART and request.method == "POST":
         return _read_upload(request.POST, request.FILES, rules)
-    raw = body.raw if isinstance(body, JsonBody) else request.body
-    if isinstance(body, JsonBody) or media_type == "application/json" or media_type.endswith("+json"):
-        return ["json", rules.prune(canonical.parse(raw))]
+    raw = request.body
+    if media_type == "application/json" or media_type.endswith("+json"):
+        return _read_body(request, JsonBody(raw), rules)
     if media_type == FORM:
         fields = parse_qsl(raw.decode(errors="surrogateescape"), keep_blank_values=True, errors="surrogateescape")
         return ["form", _compared(fields, rules)]

@@ -11,11 +11,13 @@ from django.core.management import call_command
 from django.db import connection
 from django.db.models import F
 from django.test import Client
+from django.utils.timezone import now
 
 import django_idempotency
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 
 from . import effects, schema
+from .operations import pay
 
 
 def source():
@@ -74,6 +76,31 @@ def call(function, **arguments):
         return {"returned": repr(getattr(import_module("shop.functions"), function)(**arguments))}
     except django_idempotency.IdempotencyError as error:
         return {"refused": error.slug}
+
+
+def run_operation(key, intent):
+    try:
+        return pay.run(scope="nightly", key=key, parameters={"intent": intent}).data
+    except django_idempotency.IdempotencyError as error:
+        return error.slug
+
+
+def bury(key):
+    """Do what the pruning of format 1 does with an expired record."""
+    record = IdempotencyKey.objects.get(key=key)
+    django_idempotency.models.Tombstone.objects.create(
+        id=record.id, fingerprint=record.fingerprint, fingerprint_scheme=1, forget_at=now() + timedelta(days=20)
+    )
+    record.delete()
+
+
+def days_left(key):
+    return round((IdempotencyKey.objects.get(key=key).expires_at - now()) / timedelta(days=1))
+
+
+def execute(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
 
 
 def age_claims():

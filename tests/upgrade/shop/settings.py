@@ -1,10 +1,12 @@
 import json
 import os
+from datetime import timedelta
 
 SECRET_KEY = "only-for-tests"
 ALLOWED_HOSTS = ["testserver"]
 DATABASES = {"default": json.loads(os.environ["SHOP_DATABASE"])}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+IDEMPOTENCY = {"TOMBSTONES": timedelta(days=30)} if "SHOP_TOMBSTONES" in os.environ else {}
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency", "shop"]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",

@@ -59,7 +59,21 @@ def views(name, fields):
     return {"plain": idempotent_view(**fields)(plain), "drf": Drf.as_view()}
 
 
-urlpatterns = [
+class TokenUser:
+    """A user without a row, as stateless tokens have."""
+
+    pk, is_authenticated = 7, True
+
+
+class WithToken(IdempotencyMixin, APIView):
+    def perform_authentication(self, request):
+        request.user = TokenUser()
+
+    def post(self, request):
+        return serve(request, {}, Response)
+
+
+urlpatterns = [path("token/", WithToken.as_view())] + [
     path(f"{kind}/{name}/{arguments}", view)
     for name, fields in POLICIES.items()
     for kind, view in views(name, fields).items()
