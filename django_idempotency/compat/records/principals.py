@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import sys
-from collections import defaultdict
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.db.models import Model
-from django.urls import get_resolver
 
 from ...core.keys import record_id
 from ...scopes import find_root
@@ -25,31 +22,28 @@ def name_as_format_1(user: Any) -> str:
 def rename_principals(keys: Any) -> None:
     """Move records to the scope that their user has now. Under the old one, no retry would find them.
 
-    :raises ImproperlyConfigured: two classes of users have the name in a scope.
+    :raises ImproperlyConfigured: a name may have changed. Only the project knows if its own ``scope`` has made it.
     """
-    for old, names in _find_new_names().items():
+    new_names = getattr(settings, "IDEMPOTENCY_FORMAT_1_USERS", {})
+    principals = (scope.partition(" ")[0] for scope in keys.values_list("scope", flat=True).distinct().iterator())
+    kinds = {principal.partition(":")[0] for principal in principals if ":" in principal}
+    if doubtful := sorted(filter(_may_have_changed, kinds - new_names.keys())):
+        raise ImproperlyConfigured(
+            f"Idempotency keys belong to users of the kinds {doubtful}, which may have other names now. Set "
+            f"IDEMPOTENCY_FORMAT_1_USERS = {{{doubtful[0]!r}: ...}} to the dotted path of each class, to the label of "
+            "the model that a proxy or a child inherits from, or to the same name if your own scope makes it."
+        )
+    for old, new in new_names.items():
         for pk, scope, key in keys.filter(scope__startswith=f"{old}:").values_list("id", "scope", "key"):
-            if len(names) > 1:
-                raise ImproperlyConfigured(
-                    f"Idempotency keys belong to users of a class {old}, which may be any of {sorted(names)}. Rename "
-                    "those that own no keys, and migrate again."
-                )
-            renamed = min(names) + scope[len(old) :]
-            if not keys.filter(id=record_id(renamed, key)).exists():
+            renamed = new + scope.removeprefix(old)
+            # SQLite ignores the case of a prefix. One user may have sent a key under both names.
+            if scope.startswith(old) and not keys.filter(pk=record_id(renamed, key)).exists():
                 keys.filter(pk=pk).update(id=record_id(renamed, key), scope=renamed)
 
 
-def _find_new_names() -> dict[str, set[str]]:
-    """Return today's names for each old one that differs, of all classes of users that the project has imported."""
-    if getattr(settings, "ROOT_URLCONF", None):
-        get_resolver().url_patterns  # noqa: B018 - imports the views, and with them their authentication
-    names = defaultdict(set)
-    for module in [*sys.modules.values()]:
-        for cls in [*getattr(module, "__dict__", {}).values()]:
-            if not (issubclass(type(cls), type) and any("is_authenticated" in vars(base) for base in cls.__mro__)):
-                continue
-            if not issubclass(cls, Model):
-                names[cls.__name__].add(f"{cls.__module__}.{cls.__qualname__}")
-            elif not (meta := cls._meta).abstract and find_root(meta) is not meta:
-                names[meta.label_lower].add(find_root(meta).label_lower)
-    return names
+def _may_have_changed(kind: str) -> bool:
+    try:
+        meta = apps.get_model(kind)._meta  # noqa: SLF001 - documented
+    except (LookupError, ValueError):
+        return kind.isidentifier() and not kind.islower()  # It looks like the name of a class.
+    return find_root(meta) is not meta

@@ -7,6 +7,7 @@ ALLOWED_HOSTS = ["testserver"]
 DATABASES = {"default": json.loads(os.environ["SHOP_DATABASE"])}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 IDEMPOTENCY = {"TOMBSTONES": timedelta(days=30)} if "SHOP_TOMBSTONES" in os.environ else {}
+IDEMPOTENCY_FORMAT_1_USERS = {"TokenUser": "shop.urls.TokenUser"}
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency", "shop"]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
