@@ -7,8 +7,9 @@ the response is sent after the COMMIT.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from time import monotonic
 from uuid import UUID, uuid4
 
@@ -58,6 +59,8 @@ class KeyedRequest:
     :param age: seconds since the client first sent the request, if it says so.
     :param counted_as: the outcome to report if the request runs, instead of NEW.
     :param origin: the request as a view gets it. The rules of an earlier scheme may need more than ``content``.
+    :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
+        what is recorded.
     """
 
     scope: str
@@ -66,6 +69,7 @@ class KeyedRequest:
     age: float | None = None
     counted_as: RequestOutcome | None = None
     origin: object = field(default=None, repr=False)
+    equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
     @property
@@ -299,14 +303,16 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     if record.is_vacant:
         return
     if scheme == row.fingerprint_scheme:
+        digest = partial(fingerprint, rules=attempt.policy.fingerprint)
         own = row.fingerprint
     elif scheme == SCHEME_OF_FORMAT_1:
         from ..compat.records.fingerprints import fingerprint_of_format_1
 
-        own = fingerprint_of_format_1(request.origin, request.content, attempt.policy.fingerprint)
+        digest = partial(fingerprint_of_format_1, request.origin, rules=attempt.policy.fingerprint)
+        own = digest(request.content)
     else:
         raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
-    if record.fingerprint != own:
+    if record.fingerprint != own and record.fingerprint not in map(digest, request.equivalents()):
         raise KeyReused
 
 
