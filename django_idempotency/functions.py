@@ -196,6 +196,11 @@ _functions: dict[str, _Origin] = {}
 """The function that has each name."""
 
 
+def registered_names() -> dict[str, str]:
+    """Return the dotted path of each function by its name in records."""
+    return {name: origin.path for name, origin in _functions.items()}
+
+
 def _register(name: str, function: Any) -> None:
     """Reserve a name for a function.
 

@@ -95,6 +95,9 @@ class Progress:
         lost = (replace(step, done=False, result=None) if step.kind is StepKind.PHASE else step for step in later)
         return replace(self, steps=(*self.steps[:after], *lost))
 
+    def parameters_document(self) -> Any:
+        return self.parameters
+
     def steps_document(self) -> list[dict[str, Any]]:
         return [vars(step) | {"kind": step.kind.value} for step in self.steps]
 

@@ -1,0 +1,33 @@
+"""Bodies that the codec of an operation has packed. A replay runs no view, so the record names the operation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from django.utils.module_loading import autodiscover_modules
+
+from ..core.headers import PACKED
+from ..core.operations import Definition, registry
+from ..core.policy import ResolvedPolicy
+from ..core.states import RecordedResponse
+
+_PACKED_BY = ":packed-by"
+
+
+def note_operation(stored: RecordedResponse, policy: ResolvedPolicy, definition: Definition | None) -> RecordedResponse:
+    """Return the response with the name of the operation, if ``policy`` has packed it with that one's own codec."""
+    if definition is None or PACKED not in stored.headers or definition.policy.body_codec != policy.body_codec:
+        return stored
+    return replace(stored, headers=(*stored.headers, (_PACKED_BY, definition.name)))
+
+
+def unpack_by_operation(stored: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
+    """Return the response unpacked if it names an operation that has a codec. Any other is left to ``policy``."""
+    if (name := dict(stored.headers).get(_PACKED_BY)) is None:
+        return stored
+    if name not in registry:
+        autodiscover_modules("operations")
+    if name not in registry or (codec := registry[name].policy.body_codec) is None:
+        return stored
+    unpacked = replace(policy, body_codec=codec).unpack(stored)
+    return replace(unpacked, headers=tuple(pair for pair in unpacked.headers if pair != PACKED))
