@@ -60,8 +60,8 @@ class IdempotencyPolicy:
     :param scope: ``callable(request) -> str`` that returns the owner of the key, instead of the authenticated user. An
         empty string refuses the request.
     :param fingerprint: which parts of the body and which headers must be the same in a retry.
-    :param lease: how long a claim is valid without renewal. In ATOMIC mode also how long the transaction may go without
-        a statement.
+    :param lease: how long a claim is valid without renewal. If it is set, here or in the settings, it is also how long
+        an ATOMIC transaction may go without a statement. Otherwise, RENEWAL_CAP is.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
         the other modes it gets 409 at once.
     :param retention: how long a sealed record answers retries; at most the setting MAX_RETENTION.
@@ -126,6 +126,8 @@ class IdempotencyPolicy:
                 f"retention={values['retention']} exceeds MAX_RETENTION={max_retention}. "
                 "Raise IDEMPOTENCY['MAX_RETENTION'] or keep the record for a shorter time."
             )
+        if self.lease is not None:
+            values["silence"] = None
         return ResolvedPolicy(**values | {"fingerprint": _keep_headers(defaults["fingerprint"], values["fingerprint"])})
 
 
@@ -185,6 +187,8 @@ class ResolvedPolicy:
     body_codec: BodyCodec | None
     refuse_late: bool
     trust_uuid7: bool
+    silence: timedelta | None = None
+    """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
     @property
     def longest_pause(self) -> float:
