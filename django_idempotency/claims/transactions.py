@@ -379,7 +379,7 @@ def _find_obstacle(connection: BaseDatabaseWrapper) -> ImproperlyConfigured | No
             "Look for a decorator, a middleware, or a calling view that is idempotent itself or has ATOMIC_REQUESTS. "
             "Around a view, move the block into it, because requests without a key still need it. Around an operation, "
             "remove it. Call a function after the block, by transaction.on_commit() or a task's delay_on_commit(), or "
-            "let it join the transaction: @once(mode=IdempotencyMode.ATOMIC, ...)."
+            "let it join the transaction: @once without a mode."
         )
     return None if connection.get_autocommit() else _explain_autocommit(connection)
 

@@ -167,7 +167,7 @@ class PortableStore:
             held_reason=Case(When(stands_still, then="held_reason")),
             held_at=Case(When(stands_still, then="held_at")),
             operation=progress.operation,
-            parameters=progress.parameters,
+            parameters=progress.parameters_document(),
             steps=progress.steps_document(),
             recovery_point=progress.recovery_point,
             sweep_after=None,

@@ -235,7 +235,7 @@ class PostgresStore:
             id,
             owner_token,
             progress.operation,
-            json.dumps(progress.parameters),
+            json.dumps(progress.parameters_document()),
             json.dumps(progress.steps_document()),
             progress.recovery_point,
             lease,
