@@ -101,7 +101,8 @@ SETTINGS: dict[str, Setting] = {
     "LEASE": _policy(
         "lease",
         timedelta(seconds=30),
-        "How long a claim is valid without renewal. After a worker was killed, retries wait for at most this long.",
+        "How long a claim is valid without renewal. After a worker was killed, retries wait for at most this long. "
+        "If it is set, it replaces RENEWAL_CAP in ATOMIC mode.",
     ),
     "MAX_WAIT": _policy(
         "max_wait",
@@ -112,7 +113,7 @@ SETTINGS: dict[str, Setting] = {
     "RENEWAL_CAP": Setting(
         timedelta(minutes=15),
         _positive,
-        "How long a transaction in LEASED or PHASED mode may go without a statement, and how long a lease is renewed "
+        "How long a transaction may go without a statement, and how long a lease is renewed "
         "while none is open. A hung view would keep its key and its locks for ever otherwise.",
     ),
     "STALE_AFTER": Setting(
@@ -221,6 +222,8 @@ class Settings:
         self.__dict__.update(values)
         fields = IdempotencyPolicy.__dataclass_fields__
         self._policy_defaults = {field: values[field.upper()] for field in fields if field.upper() in values}
+        if "LEASE" not in getattr(django_settings, "IDEMPOTENCY", {}):
+            self._policy_defaults["silence"] = values["RENEWAL_CAP"]
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"There is no IDEMPOTENCY setting {name!r}.")
