@@ -19,6 +19,7 @@ from .databases import database_faults
 from .endpoints import unprotected_endpoints
 from .health import HEALTH, weighed
 from .ids import found, short_id
+from .names import vanished_names
 from .operations import operation_faults
 from .terms import protections_of, terms_of, views_in_use
 
@@ -88,6 +89,13 @@ def check_databases(databases: Sequence[str] | None = None, **_: Any) -> list[Ch
     aliases = [alias for alias in databases or () if alias in current().DATABASES]
     terms = terms_of(protections_of(views_in_use())) if aliases else []
     return [weighed(fault) for alias in aliases for fault in database_faults(alias, terms)]
+
+
+@register(Tags.database, TAG, deploy=True)
+def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
+    if problems():
+        return []
+    return [fault for alias in databases or () if alias in current().DATABASES for fault in vanished_names(alias)]
 
 
 def find_health_faults(alias: str) -> list[CheckMessage]:

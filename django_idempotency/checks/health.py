@@ -30,6 +30,7 @@ from ..storage import inspection, store_for
 from ..storage.ages import claims_in_flight, needs_review, span, stale_for, with_ages
 from ..storage.base import skip_unreadable
 from ..storage.dialects import Now
+from .failures import failing_endpoints, failing_keys
 from .ids import found, short_id
 
 HEALTH = {
@@ -46,6 +47,8 @@ HEALTH = {
     "W052": "Let vacuum keep up",
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
+    "W070": "Mend what keeps failing",
+    "W071": "Mend what keeps failing",
 }
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
@@ -72,6 +75,9 @@ def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     yield from _sweeper(connection.alias)
     yield from _reviews(connection.alias)
     yield from _unanswered_calls(connection.alias)
+    yield from failing_keys(connection.alias)
+    if connection.alias == current().DATABASES[0]:  # It has the counts of all.
+        yield from failing_endpoints()
     yield from _pruning(connection.alias)
     if connection.vendor == "postgresql":
         yield from _vacuum(connection)

@@ -1,7 +1,7 @@
 """Delete the stored answers of one caller. Their keys stay used, so no retry runs a second time.
 
 A retry under one of these keys gets 410 response-not-stored. Requests in flight are not touched. If the command is
-interrupted, run it again.
+interrupted, run it again. If the scope has no record and a similar one has, the command fails and names that one.
 """
 
 from __future__ import annotations
@@ -13,13 +13,18 @@ from dataclasses import dataclass
 
 from django.core.management.base import CommandError
 from django.db import connections
+from django.db.models import Q
 
+from ..core.scope import escape_principal
 from ..core.wording import number_of
 from ..retention import chunks
+from ..storage.ages import claims_in_flight
 from . import reports
 from .reports import Options, Output
 
 logger = logging.getLogger("django_idempotency")
+
+_MOST_SIMILAR = 5
 
 _FORBIDDEN = "this role may not write to the sealed records; run the command as a role that serves requests"
 
@@ -42,10 +47,11 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def run(output: Output, options: Options) -> None:
-    """:raises CommandError: a database failed. The others are done."""
+    """:raises CommandError: the scope seems mistyped; or a database failed, and the others are done."""
     scope, dry_run = options["scope"], options["dry_run"]
     if not scope.strip():
         raise CommandError("--scope is empty. It must name a caller.")
+    similar: set[str] = set()
 
     def forget(report: ForgetReport) -> None:
         alias = report.database
@@ -56,6 +62,8 @@ def run(output: Output, options: Options) -> None:
             report.forgotten += act(chunk, scope)
         in_flight += chunks.find_in_flight(alias, scope)
         report.in_flight = [str(claim) for claim in dict.fromkeys(in_flight)]
+        if not (report.forgotten or in_flight):
+            similar.update(_find_similar(alias, scope))
         if not dry_run:
             # Without the scope, which may name a person.
             logger.warning("The answers of %d records of one scope on %r are forgotten.", report.forgotten, alias)
@@ -64,6 +72,30 @@ def run(output: Output, options: Options) -> None:
     lines = (f"{report.database}: {line}" for report in found for line in _describe(report, dry_run))
     output.print_reports(found, lines, dry_run=dry_run)
     reports.raise_errors(found)
+    if similar and scope not in similar and not any(report.forgotten or report.in_flight for report in found):
+        # Only named: it may be another caller, and nothing brings an answer back.
+        raise CommandError(
+            f"No record has the scope {scope!r}. Did you mean {' or '.join(map(repr, sorted(similar)))}?"
+        )
+
+
+def _find_similar(alias: str, scope: str) -> Iterator[str]:
+    """Yield ``scope`` if it has records, and values that differ from it in case, spaces, app label or credential."""
+    typed = scope.strip()
+    caller = escape_principal(typed.removesuffix("/*"))
+    alike = Q(scope__iexact=typed) | Q(scope__istartswith=f"{caller} ") | Q(scope__icontains=f".{caller} ")
+    for keys in (claims_in_flight(alias), *chunks.split(connections[alias])):
+        if keys.filter(chunks.of_scope(scope)).exists():
+            yield scope
+            return
+        scopes = keys.filter(alike | Q(scope__istartswith=f"{caller}/")).order_by().values_list("scope", flat=True)
+        for stored in scopes[:_MOST_SIMILAR]:
+            if stored.lower() == typed.lower():
+                yield stored
+            elif stored.lower().startswith(f"{caller.lower()}/"):
+                yield f"{stored[: len(caller)]}/*"
+            else:
+                yield stored.partition(" ")[0] + "/*" * typed.endswith("/*")
 
 
 def _describe(report: ForgetReport, dry_run: bool) -> Iterator[str]:

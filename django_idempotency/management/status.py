@@ -1,9 +1,9 @@
 """Show the state of the store: keys in flight, stale and held, how far partitions reach, and signs of broken clients.
 
-It ends with status 3 if somebody has to act: partitions run out, no sweeper runs, a key needs review, another system
-will soon forget a call without an answer, nobody prunes, vacuum does not keep up, or the database is read-only. The
-last lines name the points of docs/how-to/production.md that are not done. Signs of broken clients do not change the
-status. manage.py check --database finds the same faults, and all others.
+It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
+needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, or the
+database is read-only. The last lines name the points of docs/how-to/production.md that are not done. Signs of broken
+clients do not change the status. manage.py check --database finds the same faults, and all others.
 """
 
 from __future__ import annotations
@@ -99,6 +99,8 @@ def _describe(report: StatusReport) -> Iterator[str]:
         yield f"    {sign.advice}"
     if report.error is None and not report.faults:
         yield "  nothing has to be done"
+        if not current().COUNTS:
+            yield "  COUNTS is off, so endpoints that keep failing are not noticed"
 
 
 def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, str]]:

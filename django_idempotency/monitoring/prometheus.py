@@ -6,15 +6,21 @@ from the databases when Prometheus asks. :func:`registry` has both.
 
 from __future__ import annotations
 
+import fcntl
 import logging
 import os
+import sys
+from contextlib import suppress
 from dataclasses import fields
+from itertools import count
+from pathlib import Path
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from ..conf import current
+from ..core.processes import per_process
 from ..core.request_outcomes import RequestOutcome
 from ..signals import counted
 from ..storage.connecting import closed_again, drop_if_broken
@@ -23,7 +29,7 @@ from ..storage.schema import advise_if_missing
 from .gauges import Gauges, gauges
 
 try:
-    from prometheus_client import REGISTRY, CollectorRegistry, Counter, Histogram
+    from prometheus_client import REGISTRY, CollectorRegistry, Counter, Histogram, values as storage
     from prometheus_client.core import GaugeMetricFamily
     from prometheus_client.multiprocess import MultiProcessCollector
     from prometheus_client.registry import Collector
@@ -92,6 +98,24 @@ def _observe(sender: object, *, outcome: RequestOutcome, endpoint: str, age: flo
     if age is not None:
         AGES.labels(endpoint).observe(age)
 
+
+def _reserve_file_name() -> str:
+    """Return the first name for files of metrics that no running command has. Its lock ends with the process."""
+    folder = Path(os.environ["PROMETHEUS_MULTIPROC_DIR"])
+    with suppress(OSError):  # Metrics must not keep a command from starting.
+        for number in count():
+            name = f"idempotency-{os.getuid()}-{number}"  # One user may not write to the files of another.
+            lock = os.open(folder / f"{name}.lock", os.O_CREAT | os.O_RDWR, 0o600)
+            with suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return name
+            os.close(lock)
+    return str(os.getpid())
+
+
+# By default, each process leaves files that are named after its id, and cron starts a sweep every minute.
+if os.environ.get("PROMETHEUS_MULTIPROC_DIR") and sys.argv[1:2] == ["idempotency"]:
+    storage.ValueClass = storage.MultiProcessValue(per_process(_reserve_file_name))  # type: ignore[no-untyped-call]
 
 REGISTRY.register(GaugesOfDatabases())
 counted.connect(_observe, dispatch_uid="django_idempotency.monitoring.prometheus")

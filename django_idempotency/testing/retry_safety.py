@@ -24,7 +24,12 @@ from ..core.states import State
 from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..signals import counted
+from .lost_answers import LostAnswers
 from .sending import Request, client_of, encode, make_stranger, send_in_threads, send_in_workers, why_one_connection
+
+
+class NotTriedWarning(UserWarning):
+    """A check has passed, but could not try something that may still go wrong."""
 
 
 @dataclass
@@ -71,7 +76,8 @@ class RetrySafety:
         :param user: who sends the request. Use ``headers`` if the endpoint knows its callers by a token or a signature.
         :param format: ``json``, or ``multipart`` for a form.
         :param outside: returns how often the view has called other systems or queued tasks, as your fakes of them
-            count it. Mails are always counted.
+            count it. For an operation, count what the other system has done, such as its charges. Mails are always
+            counted.
         :param other_data: a body that the endpoint must refuse under the same key. By default, ``data`` with one more
             field. Pass ``data`` itself if the policy compares only the key, such as the id of an event.
         :param other_user: a user who must not get the response. By default, a new one.
@@ -105,6 +111,10 @@ class RetrySafety:
             trial.report.not_tried.append("calls of other systems, and tasks: pass outside")
         if not kill:
             trial.report.not_tried.append("a worker that is killed: pass kill=True")
+        if trial.obstacles:
+            lines = [f"RetrySafety could not try on {trial.report.endpoint}:", *trial.obstacles]
+            warnings.warn("\n  - ".join(lines), NotTriedWarning, stacklevel=2)
+            trial.report.not_tried += trial.obstacles
         return trial.report
 
 
@@ -121,6 +131,9 @@ class _Trial:
     def __post_init__(self) -> None:
         self.before = self.effects()
         self.report = Report(f"{self.request.method} {self.request.url}")
+        self.calls = LostAnswers(self.effects, self._count_outside)
+        self.obstacles: list[str] = []
+        """What could not be tried, although the arguments ask for it."""
 
     def try_attempts(self, at_once: int) -> None:
         """Send the request until there is a response: first it fails, then it arrives several times, then again."""
@@ -130,19 +143,13 @@ class _Trial:
         sent = [self._count_outside()]
         # What a worker sends to others is not counted here. So if workers send the rest, this process fails twice.
         for _ in range(1 + self.kill):
-            failpoints.arm("before_seal:raise")
-            try:
-                first = self._send()
-            finally:
-                failpoints.arm("")
-            fails = ", which fails after its effect and before its COMMIT" if first.status_code >= 500 else ""
-            self._note(f"the request{fails}", [first])
+            self._fail_before_commit()
             sent.append(self._count_outside())
-            _let_leases_expire()
+        self.obstacles += (f"a lost answer to the call {name!r}: {why}" for name, why in self.calls.doubts.items())
         responses = self._send_at_once(at_once)
         if self.effects() == self.before and all(each.status_code in (409, 503) for each in responses):
             # A busy database can turn them all away, and then there is nothing to replay yet.
-            self.report.not_tried.append("a race that one request wins: all were told to retry. Run the check again")
+            self.obstacles.append("a race that one request wins: all were told to retry. Run the check again")
             _let_leases_expire()
             responses.append(self._send())
             self._note("the same request, alone", responses[-1:])
@@ -174,8 +181,10 @@ class _Trial:
             self._try_other_caller(self.request, stranger)
         if headers is not None:
             self._try_other_caller(replace(self.request, headers=headers), user)
-        elif stranger is None:
+        elif stranger is None and user is None:
             self.report.not_tried.append("another caller with the same key: pass user and other_user")
+        elif stranger is None:
+            self.obstacles.append("another caller with the same key, because no user could be created: pass other_user")
 
     def _try_other_caller(self, request: Request, user: Any) -> None:
         __tracebackhide__ = True
@@ -189,13 +198,31 @@ class _Trial:
                 "other_headers, and no user.",
             )
         if not looked_up:
-            self.report.not_tried.append(
+            self.obstacles.append(
                 f"another caller with the same key, because ours got {response.status_code} before it was looked up: "
                 "pass other_user or other_headers of somebody who may use the endpoint"
             )
 
     def _send(self) -> Any:
         return self.request.send(self.client)
+
+    def _fail_before_commit(self) -> None:
+        """Interrupt the request after each call that it makes, and then before its last COMMIT."""
+        __tracebackhide__ = True
+        while True:
+            failpoints.arm("before_seal:raise")
+            try:
+                with self.calls.losing() as lost:
+                    response = self._send()
+            finally:
+                failpoints.arm("")
+            when = f"the call {lost[0]!r}" if lost else "its effect and before its COMMIT"
+            self._note("the request" + f", which fails after {when}" * (response.status_code >= 500), [response])
+            _let_leases_expire()
+            if self.calls.doubled:
+                self._fail(f"The call {self.calls.doubled[0]!r} was sent again, and taken for a new one.", _SEND_KEY)
+            if not lost:
+                return
 
     def _kill_workers(self) -> None:
         """Kill a worker at each failpoint that the request reaches before its last COMMIT."""
@@ -211,10 +238,8 @@ class _Trial:
                     break
                 killed_at += (each.name for each in Path(folder).iterdir() if each.name not in killed_at)
                 self._note(f"the request, to a worker that is killed at {killed_at[-1]}", [None])
-        if "before_call_started" in killed_at:
-            self.report.not_tried.append(
-                "a worker that is killed during a call: start a server with the failpoints before_call and after_call"
-            )
+                if killed_at[-1] == "before_call_started":
+                    self._fail_before_commit()  # Here, because a fake would forget what a worker has sent to it.
 
     def _send_at_once(self, count: int) -> list[Any]:
         if self.kill:
@@ -226,9 +251,7 @@ class _Trial:
             responses = send_in_threads(self._send, count)
             self._note(f"the same request, {count} times at once", responses)
             return responses
-        self.report.not_tried.append(f"equal requests at once: {reason}")
-        if count > 1:
-            warnings.warn(f"RetrySafety sent no requests at once: {reason}", stacklevel=4)
+        (self.obstacles if count > 1 else self.report.not_tried).append(f"equal requests at once: {reason}")
         responses = [self._send()]
         self._note("the same request", responses)
         return responses
@@ -266,6 +289,10 @@ _PROTECT = "Protect the view: add IdempotencyMixin, idempotent or idempotent_vie
 _SEPARATE = (
     "The view is protected, and commits its effect separately from the record of the key. Does it write to another "
     "database, in another thread, or call commit()?"
+)
+_SEND_KEY = (
+    "Send the key that op.call passes to its function. If you do, let your fake of the other system answer a known key "
+    "as it did before, and let outside count what it has done."
 )
 _COMPARE = (
     "Let the policy compare what matters. If it does, pass other_data that differs in that, or data itself if it "

@@ -19,6 +19,7 @@ from django.utils import timezone
 
 from django_idempotency.checks import check_databases, health as judged
 from django_idempotency.checks.health import HEALTH
+from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.operations import registry
 from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.management.reports import NEEDS_ATTENTION
@@ -35,6 +36,7 @@ from tests.support.partitions import DAY, past, today
 from tests.support.servers import url_of_tests
 from tests.support.tables import each
 from tests.support.walkthrough import REPOSITORY
+from tests.support.workshops import run_once
 
 pytestmark = pytest.mark.full
 
@@ -95,6 +97,42 @@ def wait(claim, **span):
 def test_all_is_well(swept):
     assert faults() == {}
     assert "nothing has to be done" in status()[0]
+
+
+def test_a_key_whose_third_attempt_fails_is_reported_until_it_is_finished(transactional_db, swept, outside):
+    outside.is_silent()
+    for expected in (False, False, True):
+        with pytest.raises(OutcomeUnknown):
+            run_once(takes_keys, scope="tests", key="unlucky", parameters={})
+        assert ("W070" in faults()) is expected
+        lapse(IdempotencyKey.objects.get(key="unlucky"))
+    outside.works()
+    run_once(takes_keys, scope="tests", key="unlucky", parameters={})
+    assert faults() == {}
+
+
+@pytest.mark.parametrize(
+    ("counts", "is_reported"),
+    [
+        ({"unavailable": 3}, True),
+        ({"new": 24, "fenced": 24}, True),
+        ({"new": 100, "held": 10}, True),
+        ({"new": 5, "released": 5}, True),
+        ({"unavailable": 2}, False),
+        ({"new": 100, "unavailable": 9}, False),
+        ({"new": 100, "released": 60}, False),
+    ],
+)
+def test_an_endpoint_with_a_high_share_of_failures_is_reported(swept, counts, is_reported):
+    for outcome, n in counts.items():
+        count(RequestOutcome(outcome), n, ago=timedelta(minutes=30))
+    assert (ROUTE in faults().get("W071", "")) is is_reported
+
+
+def test_a_good_hour_does_not_hide_an_outage_that_has_just_begun(swept):
+    count(RequestOutcome.NEW, 10_000, ago=timedelta(minutes=30))
+    count(RequestOutcome.UNAVAILABLE, 50)
+    assert "In the last five minutes, 50 attempts" in faults()["W071"]
 
 
 def test_each_fault_is_a_point_of_the_list_for_production():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import subprocess
 import sys
@@ -43,9 +44,9 @@ thread.start(); thread.join()
 """
 
 
-def python(script, **environment):
+def python(script, *arguments, **environment):
     ran = subprocess.run(
-        [sys.executable, "-c", PREPARE + script],
+        [sys.executable, "-c", PREPARE + script, *arguments],
         env=os.environ | {"DATABASE_URL": url_of_tests()} | environment,
         capture_output=True,
         text=True,
@@ -173,3 +174,17 @@ print(generate_latest(registry()).decode())
     found = samples(python(script))
     assert found[(*outcome("pay", "new"), ("route", "pay"))] == 1
     assert found[gauge("stuck")] == found[gauge("left_to_a_person")] == 0
+
+
+@pytest.mark.full
+def test_sweeps_by_cron_share_one_file_unless_they_overlap(served, tmp_path):
+    environment = {"PROMETHEUS_MULTIPROC_DIR": str(tmp_path)}
+    manage = "from django.core.management import execute_from_command_line; execute_from_command_line()"
+    for _ in range(2):
+        python(manage, "idempotency", "sweep", **environment)
+    assert len(list(tmp_path.glob("*.db"))) == 1
+    with next(tmp_path.glob("*.lock")).open("rb") as of_running_sweep:
+        fcntl.flock(of_running_sweep, fcntl.LOCK_EX)
+        python(manage, "idempotency", "sweep", **environment)
+    assert len(list(tmp_path.glob("*.db"))) == 2
+    assert samples(python(SERVE, **environment))[outcome("default", "sweep")] == 3

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from threading import Thread, current_thread
+from uuid import uuid4
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -16,13 +17,15 @@ from django.test import TestCase
 from django.urls import path
 
 from django_idempotency import FingerprintRules, IdempotencyMode
+from django_idempotency.core.operations import registry
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.testing import APIClient, AsyncClient, Client, RetrySafety
+from django_idempotency.operations import operation
+from django_idempotency.testing import APIClient, AsyncClient, Client, NotTriedWarning, RetrySafety
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Charge, Transfer
 from tests.support.laboratory import LaboratoryFile
-from tests.support.outside import takes_keys
+from tests.support.outside import takes_keys, takes_no_keys
 
 pytestmark = pytest.mark.wide
 
@@ -152,7 +155,51 @@ def test_a_call_of_another_system(fault_of, check, outside):
     assert "calls another system" in fault_of(view, outside=lambda: len(outside.sent))
     sealed = IdempotencyKey.objects.filter(state="sealed", scope__contains="pay_in_steps")
     in_steps = idempotent_view(mode=IdempotencyMode.PHASED)(pay_in_steps)
-    check(in_steps, effects=sealed.count, outside=lambda: len(outside.sent))
+    with pytest.warns(NotTriedWarning, match="may have taken effect again"):
+        check(in_steps, effects=sealed.count, outside=lambda: len(outside.sent))
+
+
+@pytest.fixture
+def bank():
+    """The charges by their keys, and a view that makes two calls. The one that it is told gets a random key."""
+    charges = {}
+
+    @operation("tests.pay_in_two_calls", downstream_takes_keys=True)
+    def payment(op, *, careless):
+        random = {careless: str(uuid4())}
+        for step in ("authorise", "capture"):
+            op.call(step, lambda key, step=step: charges.setdefault(random.get(step, key), len(charges)))
+        return op.finish(lambda: str(Transfer.objects.create(kind=Transfer.Kind.DEPOSIT).pk))
+
+    @idempotent_view(mode=IdempotencyMode.PHASED, endpoint="pay")
+    def view(request):
+        return JsonResponse({"id": payment(careless=json.loads(request.body)["careless"]).data})
+
+    yield charges, view
+    del registry["tests.pay_in_two_calls"]
+
+
+@pytest.mark.parametrize("kill", [False, True])
+@pytest.mark.parametrize("step", ["authorise", "capture"])
+@pytest.mark.parametrize("is_counted", [False, True])
+def test_a_call_that_does_not_send_its_derived_key_fails(fault_of, bank, step, kill, is_counted):
+    charges, view = bank
+    fault = fault_of(view, {"careless": step}, kill=kill, outside=charges.__len__ if is_counted else None)
+    assert f"The call {step!r} was sent again, and taken for a new one." in fault
+
+
+@pytest.mark.parametrize("kill", [False, True])
+def test_calls_that_send_their_derived_keys_pass_without_a_warning(check, bank, kill):
+    charges, view = bank
+    report = check(view, {"careless": None}, kill=kill, outside=charges.__len__)
+    assert sum("fails after the call" in each for each in report.tried) == 2
+    assert len(charges) == 4, "two for each user who has paid"
+
+
+def test_a_call_that_may_not_be_sent_again_is_a_warning(check, outside):
+    view = idempotent_view(mode=IdempotencyMode.PHASED, endpoint="pay")(lambda _: JsonResponse(takes_no_keys().data))
+    with pytest.warns(NotTriedWarning, match="takes no keys"):
+        check(view, effects=lambda: len(outside.sent))
 
 
 def test_an_effect_that_commits_apart_from_its_record(fault_of):
@@ -179,7 +226,8 @@ def test_a_policy_that_does_not_compare_what_matters(fault_of):
 def test_another_caller_who_is_not_let_in_proves_nothing(check, account):
     view = user_passes_test(lambda user: user.is_staff)(idempotent_view(endpoint="pay")(pay))
     ann, ben = (User.objects.create(username=name, is_staff=True) for name in ("ann", "ben"))
-    assert any("got 302 before it was looked up" in each for each in check(view, user=ann).not_tried)
+    with pytest.warns(NotTriedWarning, match="got 302"):
+        assert any("got 302 before it was looked up" in each for each in check(view, user=ann).not_tried)
     assert not any("caller" in each for each in check(view, user=ann, other_user=ben).not_tried)
 
 
@@ -197,7 +245,8 @@ def test_requests_at_once_may_all_be_told_to_retry_but_not_be_dropped(check, fau
     def busy_with(status):
         return lambda request: protected(request) if current_thread() is alone else JsonResponse({}, status=status)
 
-    report = str(check(busy_with(503)))
+    with pytest.warns(NotTriedWarning, match="a race"):
+        report = str(check(busy_with(503)))
     assert "4 times at once: 503, 503, 503, 503. Effects: 0" in report
     assert "as if no response had arrived: 201 replayed. Effects: 1" in report
     assert "a race that one request wins" in report
@@ -219,7 +268,8 @@ def test_a_lease_that_such_a_request_leaves_behind_is_not_waited_for(check):
         IdempotencyKey.objects.bulk_create(claims[:1], ignore_conflicts=True)
         return JsonResponse({}, status=503)
 
-    assert "the same request, alone: 201. Effects: 1" in check(too_busy_to_release, at_once=2).tried
+    with pytest.warns(NotTriedWarning, match="a race"):
+        assert "the same request, alone: 201. Effects: 1" in check(too_busy_to_release, at_once=2).tried
 
 
 def test_a_lock_that_a_killed_worker_leaves_behind(fault_of, check, tmp_path):

@@ -325,6 +325,23 @@ def test_one_that_came_alive_meanwhile_is_left_alone(keys, rival, monkeypatch):
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(
+    ("stored", "typed", "meant"),
+    [
+        ("auth.user:{}", "auth.User:{}", "auth.user:{}"),
+        ("auth.user:{}", " user:{} ", "auth.user:{}"),
+        ("auth.user:{}/shop.apikey:1f", "auth.user:{}", "auth.user:{}/*"),
+    ],
+)
+def test_forget_fails_for_a_mistyped_scope_and_names_the_right_one(keys, person, stored, typed, meant):
+    (claim,) = some(keys, f"{stored.format(person)} shop.charge:POST", 1)
+    assert f"Did you mean {meant.format(person)!r}?" in str(command("forget", "--scope", typed.format(person))[1])
+    assert response_of(keys, claim).body
+    assert [command("forget", "--scope", meant.format(person))[1] for _ in range(2)] == [None, None]
+    assert response_of(keys, claim).body is None
+
+
+@pytest.mark.full
 def test_an_answer_that_comes_while_others_are_forgotten_is_told_of(keys, person, monkeypatch):
     """It may have come too late for the part that it lies in, and too early for the look at what is in flight."""
     some(keys, f"{person} shop.charge:POST", 3)
