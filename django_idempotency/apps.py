@@ -12,7 +12,7 @@ class IdempotencyConfig(AppConfig):
         import os
         from contextlib import suppress
 
-        from django.db.models.signals import post_migrate
+        from django.db.models.signals import post_migrate, pre_save
 
         # Importing the checks registers them, and importing what counts lets it listen.
         from . import checks, failpoints  # noqa: F401
@@ -26,12 +26,13 @@ class IdempotencyConfig(AppConfig):
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
+        pre_save.connect(coverage.make_for_fixture, sender=self.get_model("IdempotencyKey"))
         with suppress(ModuleNotFoundError):  # Celery is an extra.
             from .checks import early_tasks  # noqa: F401
         # Faults of the settings are for the system check to report, with their hints.
-        if problems():
-            return
-        if current().FAILPOINTS_ENABLED:
-            failpoints.arm(os.environ.get(failpoints.VARIABLE, ""))
-        if current().PROMETHEUS:
-            from .monitoring import prometheus  # noqa: F401
+        if not problems():
+            if current().FAILPOINTS_ENABLED:
+                failpoints.arm(os.environ.get(failpoints.VARIABLE, ""))
+            if current().PROMETHEUS:
+                from .monitoring import prometheus  # noqa: F401
+        current.cache_clear()  # Settings that are read from now on have their dotted paths imported.

@@ -14,9 +14,11 @@ from typing import Any
 
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils import timezone
 
 from ..conf import current
 from ..core.errors import StoreUnavailable
+from ..core.states import State
 from ..storage import inspection
 from ..storage.errors import error_class
 from . import partitions
@@ -108,6 +110,27 @@ def make_ahead(alias: str, *, dry_run: bool = False) -> MadeAhead:
 def _find_missing(connection: BaseDatabaseWrapper) -> list[Interval]:
     now, taken = partitions.read_intervals(connection, pending=True)
     return find_missing(taken, now, current().MAX_RETENTION)
+
+
+def make_for_fixture(instance: Any, raw: bool, using: str, **_: Any) -> None:
+    """Create the partition for a record that ``loaddata`` saves, as a receiver of ``pre_save``.
+
+    The records of an old dump expired before the first partition begins. Pruning removes them as usual.
+    """
+    connection, expiry = connections[using], instance.expires_at
+    if not (raw and connection.vendor == "postgresql" and instance.state == State.SEALED.value and expiry):
+        return
+    if timezone.is_naive(expiry):
+        expiry = timezone.make_aware(expiry, timezone.get_default_timezone())
+    if _find_gap(connection, expiry):
+        with transaction.atomic(using=using):
+            partitions.wait_for_turn(connection)
+            partitions.create_partitions(connection, _find_gap(connection, expiry))
+
+
+def _find_gap(connection: BaseDatabaseWrapper, expiry: datetime) -> list[Interval]:
+    _now, taken = partitions.read_intervals(connection, pending=True)
+    return [gap for gap in find_missing(taken, expiry, current().MAX_RETENTION) if gap.lower <= expiry]
 
 
 def make_after_migrate(using: str, **_: Any) -> None:
