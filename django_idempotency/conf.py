@@ -6,16 +6,21 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from difflib import get_close_matches
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
+from django.utils.dateparse import parse_duration
+from django.utils.functional import SimpleLazyObject
+from django.utils.module_loading import import_string
 
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
 from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
+from .core.setting_texts import to_boolean, to_duration, to_integer, to_list, to_mode
 from .core.states import IdempotencyMode
 
 
@@ -24,15 +29,59 @@ class Setting:
     """One key of ``IDEMPOTENCY``.
 
     :param validate: called with the name and a value; returns the value in the form in which it is used.
+    :param kind: the type that a text is converted to, if the default does not show it.
+    :param importable: whether a dotted path may stand for the value.
     """
 
     default: Any
     validate: Callable[[str, object], Any]
     help: str
+    kind: type | None = None
+    importable: bool = False
+
+    def read(self, name: str, value: object, *, may_import: bool) -> Any:
+        """Return what the project has set, as a Python value or as text, in the form in which it is used.
+
+        :raises PolicyError: it is wrong.
+        """
+        if self.importable and isinstance(value, str) and _is_dotted_path(path := value.strip()):
+            return self._import(name, path) if may_import else _ImportedLater(lambda: self._import(name, path))
+        convert = _CONVERTERS.get(self.kind or type(self.default))
+        converted = convert(value) if convert else value
+        if convert is _CONVERTERS[timedelta] and not isinstance(converted, timedelta):
+            raise PolicyError(f"{name} must be a timedelta, seconds, or a text such as '24h', not {value!r}.")
+        return self.validate(name, converted)
+
+    def _import(self, name: str, path: str) -> Any:
+        try:
+            return self.validate(name, import_string(path))
+        except ImportError as error:
+            raise PolicyError(f"{name} names {path!r}, which cannot be imported: {error}.") from error
 
 
-def _policy(field: str, default: Any, help: str) -> Setting:
-    return Setting(default, FIELD_VALIDATORS[field], help)
+_CONVERTERS: dict[type, Callable[[object], object]] = {
+    bool: to_boolean,
+    int: to_integer,
+    tuple: to_list,
+    frozenset: to_list,
+    timedelta: partial(to_duration, parse_other=parse_duration),
+    IdempotencyMode: to_mode,
+}
+
+
+class _ImportedLater(SimpleLazyObject):  # type: ignore[type-arg]
+    """Stands for a dotted path while Django starts: its module may need models, or be the one that asks."""
+
+    def __call__(self, *args: Any) -> Any:
+        return super().__getattr__("__call__")(*args)
+
+
+def _is_dotted_path(value: str) -> bool:
+    return "." in value and all(map(str.isidentifier, value.split("."))) and value not in django_settings.DATABASES
+
+
+def _policy(field: str, default: Any, help: str, **options: Any) -> Setting:
+    return Setting(default, FIELD_VALIDATORS[field], help, **options)
 
 
 def _aliases(name: str, value: object) -> tuple[str, ...]:
@@ -65,7 +114,10 @@ SETTINGS: dict[str, Setting] = {
     # What a project decides on its first day.
     "DATABASES": Setting(("default",), _aliases, "Aliases that hold keys. A claim on any other alias is refused."),
     "SCOPE": _policy(
-        "scope", None, "Callable from request to the owner of the key. None: the authenticated user owns it."
+        "scope",
+        None,
+        "Callable from request to the owner of the key. None: the authenticated user owns it.",
+        importable=True,
     ),
     "MODE": _policy("mode", IdempotencyMode.ATOMIC, "Which transactions the claim, the effect and the seal share."),
     "RETENTION": _policy("retention", timedelta(days=1), "How long a sealed record answers retries."),
@@ -83,9 +135,9 @@ SETTINGS: dict[str, Setting] = {
     "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which release the key."),
     "MAX_RESPONSE_BYTES": _policy("max_response_bytes", 1024 * 1024, "The largest body that is recorded, in bytes."),
     "REPLAY_HEADERS": _policy(
-        "replay_headers", None, "Response headers to replay. None: all that describe the result."
+        "replay_headers", None, "Response headers to replay. None: all that describe the result.", kind=tuple
     ),
-    "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as encrypted."),
+    "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as encrypted.", importable=True),
     "PROBLEM_BASE_URI": Setting(
         None,
         text,
@@ -97,6 +149,7 @@ SETTINGS: dict[str, Setting] = {
         "using",
         None,
         "Alias that the effects commit in, or a callable from scope to alias. None: the alias that the router chooses.",
+        importable=True,
     ),
     "LEASE": _policy(
         "lease",
@@ -143,12 +196,15 @@ SETTINGS: dict[str, Setting] = {
         _urls,
         'Beginnings of URLs that need no protection, such as ["/api/token/"]. If it is set, a check names all other '
         "endpoints without protection. None: no check.",
+        kind=tuple,
     ),
     "ADMIN_DATABASES": Setting(
         None,
         lambda name, value: value if callable(value) else _aliases(name, value),
         "Aliases whose keys the admin shows, or a callable from request to them. None: the database of the account "
         "that is logged in.",
+        kind=tuple,
+        importable=True,
     ),
     "COUNTS": Setting(True, boolean, "Count how often each outcome occurs, by minute, in the first of DATABASES."),
     "PROMETHEUS": Setting(False, boolean, 'Export metrics through prometheus-client (the extra "prometheus").'),
@@ -160,7 +216,7 @@ SETTINGS: dict[str, Setting] = {
 
 def problems() -> list[tuple[str, str]]:
     """Return every fault of ``settings.IDEMPOTENCY`` as (message, hint)."""
-    return _read()[1]
+    return _read(may_import=True)[1]
 
 
 @cache
@@ -169,7 +225,7 @@ def current() -> Settings:
 
     :raises ImproperlyConfigured: one of them is wrong. Nothing runs with half a configuration.
     """
-    values, faults = _read()
+    values, faults = _read(may_import=apps.ready)
     if faults:
         raise ImproperlyConfigured(" ".join(f"{message} {hint}" for message, hint in faults))
     if "TOMBSTONES" in values:
@@ -179,7 +235,7 @@ def current() -> Settings:
     return Settings(values)
 
 
-def _read() -> tuple[dict[str, Any], list[tuple[str, str]]]:
+def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     """Return the value of each setting, and every fault."""
     values = {name: setting.default for name, setting in SETTINGS.items()}
     configured = getattr(django_settings, "IDEMPOTENCY", {})
@@ -198,7 +254,7 @@ def _read() -> tuple[dict[str, Any], list[tuple[str, str]]]:
             faults.append((f"IDEMPOTENCY has an unknown key {name!r}.", hint))
         elif value is not None or setting.default is not None:
             try:
-                values[name] = setting.validate(f"IDEMPOTENCY[{name!r}]", value)
+                values[name] = setting.read(f"IDEMPOTENCY[{name!r}]", value, may_import=may_import)
             except PolicyError as error:
                 faults.append((str(error), setting.help))
     usual, longest = values["RETENTION"], values["MAX_RETENTION"]

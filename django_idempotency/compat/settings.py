@@ -7,27 +7,27 @@ from datetime import timedelta
 from typing import Any
 
 from ..conf import SETTINGS, Setting, Settings
-from ..core.policy import IdempotencyPolicy, ResolvedPolicy, boolean
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from .deprecation import warn
 
-_duration, _header = SETTINGS["RETENTION"].validate, SETTINGS["HEADER"].validate
+_duration, _header, _boolean = SETTINGS["RETENTION"], SETTINGS["HEADER"], SETTINGS["REQUIRED"]
 
-_VALIDATORS_AND_SUCCESSORS = {
+_PATTERNS_AND_SUCCESSORS = {
     "COUNTS_RETENTION": (_duration, "the default of 14 days, and PROMETHEUS for a longer history"),
     "DETACH_TIMEOUT": (_duration, "the default of one minute"),
     "REPLAYED_HEADER": (_header, "the header Idempotent-Replayed"),
-    "STRICT_KEYS": (boolean, "the field key of a policy"),
+    "STRICT_KEYS": (_boolean, "the field key of a policy"),
     "TOMBSTONES": (_duration, "a longer RETENTION, or REFUSE_LATE"),
 }
 
 
 def find_setting(name: str) -> Setting | None:
     """Return the former setting of this name, with a warning. None if there never was one."""
-    if name not in _VALIDATORS_AND_SUCCESSORS:
+    if name not in _PATTERNS_AND_SUCCESSORS:
         return None
-    validate, successor = _VALIDATORS_AND_SUCCESSORS[name]
+    pattern, successor = _PATTERNS_AND_SUCCESSORS[name]
     warn(f"IDEMPOTENCY[{name!r}]", successor)
-    return Setting(None, validate, f"It is deprecated. Use {successor} instead.")
+    return Setting(None, pattern.validate, f"It is deprecated. Use {successor} instead.", kind=type(pattern.default))
 
 
 class SettingsWithTombstones(Settings):

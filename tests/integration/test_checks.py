@@ -201,7 +201,7 @@ class TestSettings:
     @each(
         "wrong",
         [
-            {"LEASE": 30},
+            {"LEASE": "soon"},
             {"MODE": []},
             {"DATABASES": ("nowhere",)},
             {"DATABASES": 7},
@@ -217,7 +217,7 @@ class TestSettings:
         assert check_views() == check_deployment() == check_databases(databases=["default"]) == []
 
     def test_check_fails_by_it(self, settings):
-        settings.IDEMPOTENCY = {"LEASE": 30}
+        settings.IDEMPOTENCY = {"LEASE": "soon"}
         with pytest.raises(SystemCheckError, match=r"django_idempotency\.E001"):
             call_command("check")
 
@@ -703,7 +703,7 @@ def test_the_admin_asks_who_may_see_the_keys_of_other_databases(add_database, se
     recipe = run_recipe("several-servers.md", '["ADMIN_DATABASES"]', IDEMPOTENCY={**settings.IDEMPOTENCY})
     settings.IDEMPOTENCY = recipe.IDEMPOTENCY
     assert check() == []
-    settings.IDEMPOTENCY = {"ADMIN_DATABASES": "default"}
+    settings.IDEMPOTENCY = {"ADMIN_DATABASES": "nowhere"}
     assert (check(), ids(check_settings())) == ([], {"E001"})
 
 

@@ -88,12 +88,12 @@ def test_an_unknown_key_is_answered_with_the_nearest_name(configure, name, hint)
 @each(
     ("name", "value", "message"),
     [
-        ("REQUIRED", "yes", "must be True or False"),
+        ("REQUIRED", "perhaps", "must be True or False"),
         ("REQUIRED", None, "must be True or False"),
-        ("LEASE", 30, "must be a timedelta"),
+        ("LEASE", "soon", "must be a timedelta"),
         ("RETENTION", None, "must be a timedelta"),
-        ("MAX_RETENTION", 7, "must be a timedelta"),
-        ("DATABASES", "default", "collection of database aliases"),
+        ("MAX_RETENTION", True, "must be a timedelta"),
+        ("DATABASES", "", "collection of database aliases"),
         ("DATABASES", 5, "collection of database aliases"),
         ("DATABASES", [], "nothing"),
         ("DATABASES", ["default", "nowhere"], "nowhere"),
@@ -102,8 +102,8 @@ def test_an_unknown_key_is_answered_with_the_nearest_name(configure, name, hint)
         ("HEADER", "Schlüssel", "letters, digits and hyphens"),
         ("HEADER", "X_Key", "letters, digits and hyphens"),
         ("PROBLEM_BASE_URI", "", "non-empty"),
-        ("RENEWAL_CAP", 900, "must be a timedelta"),
-        ("FAILPOINTS_ENABLED", "1", "must be True or False"),
+        ("RENEWAL_CAP", "1M", "must be a timedelta"),
+        ("FAILPOINTS_ENABLED", "", "must be True or False"),
     ],
 )
 def test_a_wrong_value_is_named_and_no_setting_can_be_read(configure, name, value, message):
