@@ -9,6 +9,7 @@ from django.http import HttpRequest
 from rest_framework.authtoken.models import TokenProxy
 
 from .models import Account, CardPayment, Charge, LedgerEntry, Refund, StagedJob, Subscription, Transfer
+from .money import format_money
 
 if TYPE_CHECKING:
     ModelAdmin = admin.ModelAdmin[Any]
@@ -22,6 +23,19 @@ else:
 admin.site.unregister(TokenProxy)
 
 
+@admin.display(description="amount", ordering="amount")
+def money(row: Any) -> str:
+    account = row.charge.account if isinstance(row, Refund) else row.account
+    return format_money(row.amount, account.currency)
+
+
+class ShowsMoney:
+    """Shows the amount as people read it, in place of its minor units."""
+
+    exclude: Any = ("amount",)
+    readonly_fields: Any = (money,)
+
+
 class ReadOnly:
     def has_add_permission(self, request: HttpRequest, obj: Any = None) -> bool:
         return False
@@ -33,11 +47,11 @@ class ReadOnly:
         return False
 
 
-class EntryInline(ReadOnly, TabularInline):
+class EntryInline(ShowsMoney, ReadOnly, TabularInline):
     model = LedgerEntry
 
 
-class RefundInline(ReadOnly, TabularInline):
+class RefundInline(ShowsMoney, ReadOnly, TabularInline):
     model = Refund
 
 
@@ -50,8 +64,8 @@ class AccountAdmin(ReadOnly, ModelAdmin):
 
 
 @admin.register(Charge)
-class ChargeAdmin(ReadOnly, ModelAdmin):
-    list_display = ("id", "account", "amount", "currency", "status", "reference", "created_at")
+class ChargeAdmin(ShowsMoney, ReadOnly, ModelAdmin):
+    list_display = ("id", "account", money, "status", "reference", "created_at")
     list_filter = ("status", "currency")
     list_select_related = ("account",)
     search_fields = ("reference",)
@@ -59,8 +73,8 @@ class ChargeAdmin(ReadOnly, ModelAdmin):
 
 
 @admin.register(CardPayment)
-class CardPaymentAdmin(ReadOnly, ModelAdmin):
-    list_display = ("id", "account", "amount", "currency", "status", "reference", "processor_charge", "created_at")
+class CardPaymentAdmin(ShowsMoney, ReadOnly, ModelAdmin):
+    list_display = ("id", "account", money, "status", "reference", "processor_charge", "created_at")
     list_filter = ("status", "currency")
     list_select_related = ("account",)
     search_fields = ("reference", "processor_charge")
@@ -70,7 +84,7 @@ class CardPaymentAdmin(ReadOnly, ModelAdmin):
 class SubscriptionAdmin(ModelAdmin):
     """A customer's wish, not a movement of money: staff may note it down, and end it."""
 
-    list_display = ("account", "amount", "active")
+    list_display = ("account", money, "active")
     list_filter = ("active",)
     list_select_related = ("account",)
     raw_id_fields = ("account",)

@@ -12,6 +12,8 @@ from django.db.models import Q, Sum
 from django.db.models.functions import Coalesce
 from django.utils import timezone
 
+from .money import format_money
+
 if TYPE_CHECKING:
     from django.contrib.auth.models import AnonymousUser, User
 
@@ -103,7 +105,7 @@ class Charge(models.Model):
         )
 
     def __str__(self) -> str:
-        return f"{self.status} {self.amount} {self.currency}"
+        return f"{self.status} {format_money(self.amount, self.currency)}"
 
     @property
     def refunded(self) -> int:
@@ -123,7 +125,7 @@ class Refund(models.Model):
         constraints = (models.CheckConstraint(name="refunds_are_positive", condition=Q(amount__gt=0)),)
 
     def __str__(self) -> str:
-        return f"{self.amount} of {self.charge}"
+        return f"{format_money(self.amount, self.charge.currency)} of {self.charge}"
 
 
 class CardPayment(models.Model):
@@ -167,7 +169,7 @@ class CardPayment(models.Model):
         )
 
     def __str__(self) -> str:
-        return f"{self.status} {self.amount} {self.currency}"
+        return f"{self.status} {format_money(self.amount, self.currency)}"
 
 
 class Subscription(models.Model):
@@ -185,7 +187,7 @@ class Subscription(models.Model):
         constraints = (models.CheckConstraint(name="subscriptions_are_positive", condition=Q(amount__gt=0)),)
 
     def __str__(self) -> str:
-        return f"{self.amount} a month to {self.account}"
+        return f"{format_money(self.amount, self.account.currency)} a month to {self.account}"
 
 
 class StagedJob(models.Model):
@@ -256,4 +258,4 @@ class LedgerEntry(models.Model):
         )
 
     def __str__(self) -> str:
-        return f"{self.amount:+d} {self.account}"
+        return f"{format_money(self.amount, self.account.currency)} to {self.account}"

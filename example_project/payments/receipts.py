@@ -12,6 +12,7 @@ from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Op, operation
 
 from .models import CardPayment
+from .money import format_money
 
 
 @once(key="{payment}")
@@ -34,7 +35,7 @@ def _mail(payment: str, key: str) -> None:
     if owner is None or not owner.email:
         return
     EmailMessage(
-        f"Your payment of {paid.amount / 100:.2f} {paid.currency}",
+        f"Your payment of {format_money(paid.amount, paid.currency)}",
         f"We have received your payment for {paid.account.name}. Reference: {paid.reference or paid.pk}",
         to=[owner.email],
         headers={"Message-ID": f"<{key}@example.com>"},
