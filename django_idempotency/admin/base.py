@@ -13,11 +13,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.http import HttpRequest
 from django.template.response import TemplateResponse
 from django.urls import reverse
+from django.utils.html import format_html
 from django.utils.http import urlencode
 
 from ..conf import current
 from ..models import IdempotencyKey
-from ..recovery.display import ON_SCREEN
+from ..recovery.display import ON_SCREEN, find_state
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.errors import is_out_of_reach, sqlstate
 from ..storage.schema import is_missing
@@ -56,6 +57,13 @@ class KeyPages(_ModelAdmin):
         request.current_app = self.admin_site.name
         frame = {**self.admin_site.each_context(request), "opts": self.opts}
         return TemplateResponse(request, f"admin/django_idempotency/idempotencykey/{template}", frame | context)
+
+
+def mark_state(key: Any) -> str:
+    """Return the state of a key for a list. It stands out if nothing will happen until a person decides."""
+    state = find_state(key)
+    markup = '<strong class="idempotency-undecided">{}</strong>' if state == "needs review" else "{}"
+    return format_html(markup, ON_SCREEN[state])
 
 
 def databases_of(request: Any) -> tuple[str, ...]:

@@ -1,38 +1,37 @@
-"""Find the key that a customer reports: by customer and key, or by the reference in an error."""
+"""Find the key that a customer reports: by customer, by key, or by the reference in an error."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple
-from uuid import UUID
 
 from django.contrib.auth import get_permission_codename, get_user_model
-from django.core.exceptions import FieldDoesNotExist, PermissionDenied, ValidationError
+from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure, connections
-from django.db.models import Q
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
 
 from ..checks.terms import protections_of, views_in_use
 from ..conf import current
-from ..core.errors import MalformedKey
-from ..core.scope import endpoint_name, escape_principal
+from ..core.pasted import as_id, read_reference
+from ..core.scope import endpoint_name
 from ..models import OutcomeCount
 from ..recovery import finding
-from ..recovery.display import ON_SCREEN, describe_caller, describe_request, find_state, format_duration
-from ..scopes import name_user
+from ..recovery.display import describe_caller, describe_request, format_duration
 from ..storage.connecting import closed_again
 from ..storage.transactions import time_limit
-from .base import KeyPages, databases_of, is_same_caller, is_unreadable
+from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
 from .story import tell_decisions
 
-_MOST_USERS = 20
+MOST_RESULTS = 50
+PATIENCE = 5.0
+"""The seconds for which one search may read sealed records, in all databases together."""
 
 
 class _Result(NamedTuple):
     answer: str
-    """What to say if there is not exactly one record."""
+    """What to say above the records. Without it, the only record opens at once."""
 
     found: Sequence[Any] = ()
     decisions: Sequence[tuple[str, str]] = ()
@@ -47,7 +46,7 @@ class FindingPages(KeyPages):
         # PostgreSQL takes no NUL.
         customer, key = (request.GET.get(name, "").replace("\0", "").strip() for name in ("customer", "key"))
         answer, found, decisions = _search(request, customer, key, sees_users=_may_view_users(request))
-        if len(found) == 1:
+        if found and not answer:
             return HttpResponseRedirect(self.address_of(found[0]))
         context = {
             "title": _("Find a request"),
@@ -58,7 +57,7 @@ class FindingPages(KeyPages):
             "found": [
                 (
                     self.address_of(each),
-                    ON_SCREEN[find_state(each)],
+                    mark_state(each),
                     format_duration(each.age),
                     describe_request(each),
                     describe_caller(each),
@@ -80,80 +79,78 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
 
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
-    try:
-        key = finding.parse_typed_key(text)
-    except MalformedKey:
+    keys, typed = read_reference(text, current().HEADER), finding.spell_customer(customer)
+    if not keys and (text or not typed):
         return _Result(_("This is neither a key nor a reference.") if text else "")
-    # The text may be a principal itself, such as company:7.
-    typed = [customer] if customer else []
-    users = _find_users(customer) if customer and sees_users else {}
-    found, unread = [], []
+    users = finding.find_users(typed) if sees_users else {}
+    deadline = time.monotonic() + PATIENCE
+    found, unread, is_cut_short = [], [], False
+    endpoints: set[str] = set()
     for alias in databases_of(request):
         try:
             with closed_again(connections[alias]), time_limit(alias):
-                known = [name for name, user in users.items() if is_same_caller(request, alias, user)]
-                found += _look_into(alias, key, [*typed, *known])
+                if keys and typed and not endpoints:
+                    endpoints = _known_endpoints()
+                callers = [*typed, *(name for name, user in users.items() if is_same_caller(request, alias, user))]
+                search = finding.Search(
+                    alias, keys, callers, endpoints=endpoints, deadline=deadline, most=MOST_RESULTS + 1
+                )
+                found += search.find()
+                is_cut_short |= search.is_cut_short
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
             unread.append(alias)
-    if found:
-        return _Result(_("Several customers use this key. Whose is it?"), found)
-    if unread:
-        return _Result(_("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread))
-    if decisions := tell_decisions(request, _possible_ids(key, [*typed, *users])):
+    found.sort(key=lambda record: record.claimed_at, reverse=True)
+    ids = [*finding.possible_ids([*typed, *users], endpoints, keys), *filter(None, map(as_id, keys))]
+    if len(found) == 1 and found[0].pk in ids:
+        return _Result("", found)
+    if not (found or unread) and (decisions := tell_decisions(request, ids)):
         gone = _(
             "The record of this request is gone. Read its history, and look at the payments before they pay again."
         )
         return _Result(gone, decisions=decisions)
-    return _Result(_explain_absence(customer, is_user=bool(users), sees_users=sees_users))
+    doubt = _explain_doubt(unread, is_cut_short=is_cut_short)
+    if found or doubt:
+        return _Result(doubt or _introduce(len(found), has_key=bool(keys)), found[:MOST_RESULTS])
+    return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
 
 
-def _explain_absence(customer: str, *, is_user: bool, sees_users: bool) -> str:
+def _explain_doubt(unread: list[str], *, is_cut_short: bool) -> str:
+    """Return why records may be missing from the result, or nothing if all were read."""
+    if unread:
+        return _("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread)
+    if is_cut_short:
+        return _(
+            "The search ran out of time, so requests may be missing. Give both customer and key, or the reference."
+        )
+    return ""
+
+
+def _introduce(number: int, *, has_key: bool) -> str:
+    if number > MOST_RESULTS:
+        return _("These are the latest %d requests. For an earlier one, give both customer and key.") % MOST_RESULTS
+    if not has_key:
+        return _("The requests of this customer, the latest first:")
+    return _("Several customers use this key. Whose is it?") if number > 1 else ""
+
+
+def _explain_absence(customer: str, *, has_key: bool, is_user: bool, sees_users: bool) -> str:
     """Return what to do if no record was found. Support must not take a payment for one that never arrived."""
     if not customer:
-        return _("No request has this reference. If it is a key, add the customer.")
+        return _("No record has this key or reference. Look at the payments before they pay again.")
     if not sees_users:
         return _("Nothing was found, but your account may not look up customers. Ask for the reference of the error.")
+    if not has_key:
+        return _(
+            "No request of this customer was found. Check the name, and look at the payments before they pay again."
+        )
     if not is_user:
         return _("Neither the customer nor the key was found. Check both.")
     return _(
         "The search found no record of this key, but it does not know every scope. Ask for the reference of the error, "
         "and look at the payments before they pay again."
     )
-
-
-def _look_into(alias: str, key: str, callers: list[str]) -> list[Any]:
-    found = {each.pk: each for each in finding.find_at_once(alias, key)}
-    if callers:
-        # by_credential adds a slash and the credential to the user.
-        ours = tuple(f"{escape_principal(caller)}{end}" for caller in callers for end in " /")
-        found = {pk: each for pk, each in found.items() if each.scope.startswith(ours)}
-        found |= {each.pk: each for each in finding.find_by_ids(alias, _possible_ids(key, callers))}
-    return list(found.values())
-
-
-def _possible_ids(key: str, callers: list[str]) -> list[UUID]:
-    of_callers = finding.possible_ids(callers, _known_endpoints(), key) if callers else []
-    return [*of_callers, *filter(None, [finding.as_id(key)])]
-
-
-def _find_users(customer: str) -> dict[str, Any]:
-    """Return the users whom the text names, by their principals."""
-    model: Any = get_user_model()
-    query = Q()
-    for name in (model.USERNAME_FIELD, model.get_email_field_name()):
-        try:
-            model._meta.get_field(name)
-        except FieldDoesNotExist:
-            continue
-        query |= Q(**{f"{name}__iexact": customer})
-    with suppress(ValidationError):
-        # The admin itself writes "user 5".
-        number = customer.removeprefix(f"{model._meta.verbose_name} ")
-        query |= Q(pk=model._meta.pk.to_python(number))
-    users = model._default_manager.filter(query)[:_MOST_USERS]
-    return {name: user for user in users if (name := name_user(user))}
 
 
 def _known_endpoints() -> set[str]:

@@ -15,10 +15,11 @@ from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
 
 from ..core.headers import is_header_name
+from ..core.pasted import as_id
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..recovery import display
-from ..recovery.finding import as_id, find_by_ids
+from ..recovery.finding import find_by_ids
 from .base import database_of
 from .decision_pages import DecisionPages
 from .references import find_references

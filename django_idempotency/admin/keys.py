@@ -30,7 +30,7 @@ from ..recovery.display import ON_SCREEN
 from ..storage.ages import claim_conditions, with_ages
 from ..storage.errors import error_class
 from ..storage.transactions import time_limit
-from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable
+from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS
 from .finding_pages import FindingPages
@@ -187,7 +187,7 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
 
     @admin.display(description=pgettext_lazy("idempotency", "state"))
     def state_now(self, key: Any) -> str:
-        return str(ON_SCREEN[display.find_state(key)])
+        return mark_state(key)
 
     @admin.display(description=pgettext_lazy("idempotency", "age"))
     def age(self, key: Any) -> str:

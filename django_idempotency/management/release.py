@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import logging
 from argparse import ArgumentParser
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError
 from django.utils import translation
 
+from ..core.errors import MalformedKey
+from ..core.pasted import parse_typed_key
 from ..core.states import ClaimVersion, State
 from ..core.wording import visible
 from ..recovery import finding
@@ -21,7 +24,7 @@ from ..recovery.decisions import Refusal, Refused, release_by_person
 from ..recovery.display import describe_lease, explain_refusal, find_state
 from . import reports
 from .reports import Options, Output
-from .show import ShowReport, add_key_arguments, find_records, read_key
+from .show import ShowReport
 
 logger = logging.getLogger("django_idempotency")
 
@@ -36,7 +39,9 @@ class _DryRun(Exception):
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    add_key_arguments(parser)
+    parser.add_argument("key", metavar="KEY", help="as the client sent it, with or without its quotes; or an id")
+    parser.add_argument("--scope", help="the whole scope of the key, as the subcommand show prints it")
+    reports.add_arguments(parser)
     parser.add_argument("--dry-run", action="store_true", help="only print whether the key would be released")
     parser.add_argument(
         "--whatever-happened", action="store_true", help="release the key even if something may have happened under it"
@@ -71,13 +76,17 @@ def _find(output: Output, options: Options) -> tuple[str, Any]:
 
     :raises CommandError: there is none, or more than one.
     """
-    key = read_key(options)
+    try:
+        key = parse_typed_key(options["key"])  # No other spelling is tried: it could be the key of another request.
+    except MalformedKey as error:
+        raise CommandError(f"{options['key']!r} is neither a key nor an id: {error.detail}") from error
 
     def find(report: ShowReport) -> None:
+        search = finding.Search(report.database, [key], scope=options["scope"])
         if options["whatever_happened"]:  # The key of one customer may have its answer, and that of another may not.
-            report.records = find_records(output, report.database, key, options["scope"])
+            report.records = search.find(partial(output.track, report.database))
         else:
-            report.records = finding.find_at_once(report.database, key, scope=options["scope"])
+            report.records = search.find_at_once()
 
     searched = reports.report_each(options, ShowReport, find)
     reports.raise_errors(searched)

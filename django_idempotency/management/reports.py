@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from argparse import ArgumentParser
+from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
@@ -103,6 +103,17 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="a database of IDEMPOTENCY['DATABASES']; may be repeated (default: all of them)",
     )
     parser.add_argument("--json", action="store_true", help="print JSON, one document a line")
+
+
+def positive(kind: Callable[[str], float]) -> Callable[[str], float]:
+    def convert(text: str) -> float:
+        number = kind(text)
+        if not 0 < number < float("inf"):
+            raise ArgumentTypeError(f"{text} is not a positive number")
+        return number
+
+    convert.__name__ = "number"  # for argparse's "invalid number value"
+    return convert
 
 
 def report_each(

@@ -1,28 +1,29 @@
-"""Show the record of a key, or of an id from the log or the admin.
+"""Show the records of a key, of a customer, or of an id from the log or the admin.
 
-Claims in flight are found at once. No index holds the keys of sealed records, so the command searches those chunk by
-chunk: about a second for two million in the server's memory. With --scope, or by an id, it is a single look-up. It ends
-with status 3 if there is no such record.
+An id, or a key with --scope, is a single look-up. Otherwise the command reads all sealed records, which have no other
+index. It ends with status 3 if there is no such record, and with 1 if the time ran out.
 """
 
 from __future__ import annotations
 
 import base64
+import time
 from argparse import ArgumentParser
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
+from django.apps import apps
 from django.core.management.base import CommandError
-from django.db import connections
 
-from ..core.errors import MalformedKey
+from ..conf import current
+from ..core.pasted import read_reference
 from ..core.states import State
 from ..core.wording import visible
 from ..models import IdempotencyKey
 from ..recovery import display, finding
-from ..retention import chunks
 from . import reports
 from .reports import Options, Output
 
@@ -43,32 +44,37 @@ class ShowReport(reports.DatabaseReport):
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    add_key_arguments(parser)
-    parser.add_argument("--body", action="store_true", help="print the stored body too, which may be anybody's data")
-
-
-def add_key_arguments(parser: ArgumentParser) -> None:
-    """Add the arguments that name a record. The subcommand ``release`` has them too."""
-    parser.add_argument("key", metavar="KEY", help="as the client sent it, with or without its quotes; or an id")
+    parser.add_argument("key", metavar="KEY", nargs="?", help="a key or an id, as it was pasted")
+    parser.add_argument("--customer", help="the name, e-mail address or id of a user; or a caller, such as company:7")
     parser.add_argument("--scope", help="the whole scope of the key, as this command prints it")
+    parser.add_argument(
+        "--time-limit",
+        type=reports.positive(float),
+        default=60.0,
+        metavar="SECONDS",
+        help="for the search of each database (default: 60)",
+    )
     reports.add_arguments(parser)
-
-
-def read_key(options: Options) -> str:
-    """:raises CommandError: the argument is neither a key nor an id."""
-    try:
-        return finding.parse_typed_key(options["key"])
-    except MalformedKey as error:
-        raise CommandError(f"{options['key']!r} is neither a key nor an id: {error.detail}") from error
+    parser.add_argument("--body", action="store_true", help="print the stored body too, which may be anybody's data")
 
 
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or none has such a record."""
-    key, scope = read_key(options), options["scope"]
+    keys = read_reference(options["key"] or "", current().HEADER)
+    if options["key"] is not None and not keys:
+        raise CommandError(f"{options['key']!r} is neither a key nor an id. Copy it again, or search by --customer.")
+    callers = _find_callers(options["customer"] or "")
+    if not (keys or callers or options["scope"]):
+        raise CommandError("Give a key, an id, --customer or --scope.")
 
     def find(report: ShowReport) -> None:
         alias = report.database
-        report.records = find_records(output, alias, key, scope)
+        search = finding.Search(
+            alias, keys, callers, options["scope"], deadline=time.monotonic() + options["time_limit"]
+        )
+        report.records = search.find(partial(output.track, alias))
+        if search.is_cut_short:
+            report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if options["body"]:
             found = IdempotencyKey.objects.using(alias).filter(pk__in=[record.pk for record in report.records])
             report.bodies = dict(found.values_list("pk", "response_body"))
@@ -81,14 +87,14 @@ def run(output: Output, options: Options) -> None:
         raise CommandError("There is no such record.", returncode=reports.NEEDS_ATTENTION)
 
 
-def find_records(output: Output, alias: str, key: str, scope: str | None) -> list[Any]:
-    """Return the records of a key, whatever their state."""
-    records = finding.find_at_once(alias, key, scope=scope)
-    is_only_one = scope is not None or any(record.pk == finding.as_id(key) for record in records)
-    if not is_only_one:
-        for chunk in output.track(alias, chunks.split(connections[alias])):
-            records += finding.find_sealed(chunk, key)
-    return records
+def _find_callers(customer: str) -> list[str]:
+    typed = finding.spell_customer(customer)
+    if not (typed and apps.is_installed("django.contrib.auth")):
+        return typed
+    try:
+        return [*typed, *finding.find_users(typed)]
+    except reports.FAILURES as error:
+        raise CommandError(f"The users cannot be read: {error}") from error
 
 
 def _facts(record: Any) -> dict[str, Any]:

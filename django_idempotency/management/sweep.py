@@ -9,9 +9,9 @@ from __future__ import annotations
 import signal
 import threading
 import time
-from argparse import ArgumentParser, ArgumentTypeError
+from argparse import ArgumentParser
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -58,14 +58,14 @@ class _Stop:
 def add_arguments(parser: ArgumentParser) -> None:
     reports.add_arguments(parser)
     parser.add_argument(
-        "--limit", type=_positive(int), default=1000, metavar="N", help="claims on each database (default: 1000)"
+        "--limit", type=reports.positive(int), default=1000, metavar="N", help="claims on each database (default: 1000)"
     )
     how = parser.add_mutually_exclusive_group()
     how.add_argument("--dry-run", action="store_true", help="only print which claims are stale")
     how.add_argument("--forever", action="store_true", help="sweep again and again, until SIGTERM or SIGINT")
     parser.add_argument(
         "--interval",
-        type=_positive(float),
+        type=reports.positive(float),
         default=30.0,
         metavar="SECONDS",
         help="with --forever, the pause if nothing is stale (default: 30)",
@@ -186,14 +186,3 @@ def _name(alias: str, id: object, operation: str | None) -> str:
 
 def _in_words(outcome: SweepOutcome) -> str:
     return outcome.value.replace("_", " ")
-
-
-def _positive(kind: Callable[[str], float]) -> Callable[[str], float]:
-    def convert(text: str) -> float:
-        number = kind(text)
-        if not 0 < number < float("inf"):
-            raise ArgumentTypeError(f"{text} is not a positive number")
-        return number
-
-    convert.__name__ = "number"  # for argparse's "invalid number value"
-    return convert

@@ -1,4 +1,4 @@
-"""Find the record of a key that a customer reports, without the scope that its id is made of.
+"""Find records by a key, a customer or both, without the scope that their ids are made of.
 
 Claims in flight are few, so one query finds them. No index holds the keys of sealed records. If the customer is known,
 the ids that the key can have are tried for each endpoint. Otherwise the records are searched chunk by chunk.
@@ -6,67 +6,150 @@ the ids that the key can have are tried for each endpoint. Otherwise the records
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from itertools import product
 from typing import Any
 from uuid import UUID
 
-from django.db.models import QuerySet
+from django.contrib.auth import get_user_model
+from django.core.exceptions import FieldDoesNotExist, ValidationError
+from django.db import Error as DatabaseFailure, connections
+from django.db.models import Q, QuerySet
 from django.db.models.functions import Length
 
-from ..core.errors import MalformedKey
-from ..core.keys import check_key, parse_key, record_id
+from ..core.keys import record_id
+from ..core.pasted import as_id, tidy
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
+from ..retention import chunks
+from ..scopes import name_user
 from ..storage.ages import with_ages
+from ..storage.errors import sqlstate
+from ..storage.transactions import time_limit
+
+_MOST_USERS = 20
+_CANCELLED = "57014"
 
 
-def parse_typed_key(text: str) -> str:
-    """Return the key that a person has typed: as in the header, or as it is stored, with spaces and without quotes.
+@dataclass
+class Search:
+    """A search for the records that meet all that is given.
 
-    :raises MalformedKey: it is neither.
+    :param keys: the spellings of one key or id.
+    :param callers: the principals that one customer may be.
+    :param endpoints: where the callers may have sent the key. A record there saves reading all the others.
+    :param deadline: when to give up, by ``time.monotonic()``.
+    :param most: how many of the latest records are wanted.
     """
-    try:
-        return parse_key(text)
-    except MalformedKey:
-        return check_key(text)
+
+    alias: str
+    keys: Sequence[str] = ()
+    callers: Sequence[str] = ()
+    scope: str | None = None
+    endpoints: Iterable[str] = ()
+    deadline: float | None = None
+    most: int | None = None
+    is_cut_short: bool = False
+    """Whether the time ran out, so that a record may exist although it was not found."""
+
+    def find_at_once(self) -> list[Any]:
+        """Return the record with this id. Without one, return the claims in flight, and those with an expected id."""
+        records = IdempotencyKey.objects.using(self.alias)
+        if by_id := self._read(records.filter(pk__in=self._typed_ids())):
+            return by_id
+        expected = possible_ids(self.callers, self.endpoints, self.keys)
+        if self.scope is not None:
+            expected += [record_id(self.scope, key) for key in self.keys]
+        in_flight = self._read(self._with_key(records.filter(state=State.IN_FLIGHT.value)))
+        return self._latest([*in_flight, *self._read(records.filter(pk__in=expected))])
+
+    def find(self, track: Callable[[list[Any]], Iterable[Any]] = iter) -> list[Any]:
+        """Return the records in any state, the latest last.
+
+        :param track: yields the chunks that it is given, and can report the progress.
+        """
+        found = self.find_at_once()
+        is_owner_known = self.scope is not None or (self.callers and found)
+        if (self.keys and is_owner_known) or any(record.pk in self._typed_ids() for record in found):
+            return found
+        for chunk in track(chunks.split(connections[self.alias])):
+            sealed = self._read_in_time(self._with_key(chunk))
+            if sealed is None:
+                self.is_cut_short = True
+                break
+            found = self._latest([*found, *sealed])
+        return found
+
+    def _typed_ids(self) -> set[UUID]:
+        return set(filter(None, map(as_id, self.keys)))
+
+    def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
+        return records.filter(key__in=self.keys) if self.keys else records
+
+    def _read_in_time(self, chunk: QuerySet[IdempotencyKey]) -> list[Any] | None:
+        if self.deadline is None:
+            return self._read(chunk)
+        left = self.deadline - time.monotonic()
+        if left <= 0:
+            return None
+        try:
+            # Long enough for the statements that end the block, and short enough for PostgreSQL's integer.
+            with time_limit(self.alias, "statement_timeout", min(max(left, 0.5), 3600)):
+                return self._read(chunk)
+        except DatabaseFailure as error:
+            if sqlstate(error) != _CANCELLED:
+                raise
+            return None
+
+    def _read(self, records: QuerySet[IdempotencyKey]) -> list[Any]:
+        owned = Q()
+        for caller in self.callers:
+            owned |= chunks.of_scope(f"{caller}/*")
+        if self.scope is not None:
+            owned &= Q(scope=self.scope)
+        return list(_with_details(records.filter(owned)).order_by("-claimed_at")[: self.most])
+
+    def _latest(self, records: list[Any]) -> list[Any]:
+        # A claim that is sealed during the search is read twice.
+        distinct = {(record.pk, record.claimed_at): record for record in records}
+        ordered = sorted(distinct.values(), key=lambda record: (record.claimed_at, record.pk))
+        return ordered[-self.most :] if self.most else ordered
 
 
-def as_id(key: str) -> UUID | None:
-    """Return the id that ``key`` could be. Most keys look like ids, and each id could be a key."""
-    try:
-        return UUID(key)
-    except ValueError:
-        return None
+def spell_customer(text: str) -> list[str]:
+    """Return the text as it is and tidied. Each may name a user, or be a principal such as ``company:7``."""
+    exact = text.replace("\0", "").strip()  # PostgreSQL takes no NUL.
+    return list(dict.fromkeys(filter(None, (exact, tidy(exact)))))
 
 
-def find_at_once(alias: str, key: str, *, scope: str | None = None) -> list[Any]:
-    """Return the record with this id, or with this scope and key. Without either, return the claims in flight that have
-    this key.
+def find_users(spellings: Iterable[str]) -> dict[str, Any]:
+    """Return the users who have one of these as their name, e-mail address or id, by their principals."""
+    model: Any = get_user_model()
+    meta = model._meta  # noqa: SLF001 - documented
+    query = Q(pk__in=[])
+    for text in spellings:
+        for field in (model.USERNAME_FIELD, model.get_email_field_name()):
+            with suppress(FieldDoesNotExist):
+                query |= Q(**{f"{meta.get_field(field).name}__iexact": text})
+        with suppress(ValidationError):
+            # The admin itself writes "user 5".
+            query |= Q(pk=meta.pk.to_python(text.removeprefix(f"{meta.verbose_name} ")))
+    users = model._default_manager.filter(query)[:_MOST_USERS]  # noqa: SLF001 - documented
+    return {name: user for user in users if (name := name_user(user))}
 
-    :param key: a key or an id, as :func:`parse_typed_key` returns it.
-    """
-    keys = _with_details(IdempotencyKey.objects.using(alias))
-    if scope is not None:
-        return list(keys.filter(pk__in={record_id(scope, key), as_id(key)}, scope=scope))
-    by_id = keys.filter(pk=as_id(key)) if as_id(key) else keys.none()
-    return list(by_id) or list(keys.filter(state=State.IN_FLIGHT.value, key=key).order_by("claimed_at", "pk"))
 
-
-def possible_ids(principals: Iterable[str], endpoints: Iterable[str], key: str) -> list[UUID]:
+def possible_ids(principals: Iterable[str], endpoints: Iterable[str], keys: Sequence[str]) -> list[UUID]:
     """Return the ids that a key has if one of these callers has sent it to one of these endpoints."""
     scopes = product(map(escape_principal, principals), endpoints)
-    return [record_id(f"{caller} {endpoint}", key) for caller, endpoint in scopes]
+    return [record_id(f"{caller} {endpoint}", key) for caller, endpoint in scopes for key in keys]
 
 
 def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[Any]:
     return list(_with_details(IdempotencyKey.objects.using(alias).filter(pk__in=ids)))
-
-
-def find_sealed(chunk: QuerySet[IdempotencyKey], key: str) -> list[Any]:
-    """Return the sealed records of a chunk that have this key, expired or not."""
-    return list(_with_details(chunk.filter(key=key)).order_by("sealed_at", "pk"))
 
 
 def _with_details(keys: QuerySet[IdempotencyKey]) -> Any:

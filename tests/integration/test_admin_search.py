@@ -10,11 +10,13 @@ from uuid import uuid4
 import pytest
 from django.contrib import admin
 from django.contrib.auth.models import Permission, User
+from django.core.management import call_command
 from django.db import connection
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
+from django_idempotency.admin import finding_pages
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.storage.base import NEVER
@@ -74,6 +76,33 @@ class TestSearch:
             for wanted in (KEY, f'"{KEY}"'):
                 assert find(support, wanted, customer)["Location"] == page_of(key), customer
 
+    def test_a_pasted_key_or_reference_alone_finds_what_is_answered(self, support, alice):
+        key = answered(alice)
+        for form in ("{}", "\u201c{}\u201d.", "\u00a0{}\u200b\n", "Idempotency-Key: {}", '"idempotency-key": "{}",'):
+            for value in (KEY, KEY.upper(), KEY.replace("-", "\u2011"), key.pk.urn.upper()):
+                assert find(support, form.format(value))["Location"] == page_of(key), form
+
+    def test_a_key_that_only_looks_pasted_is_found_as_it_is(self, support, alice):
+        for odd in ("'a'", "reference:7", "b  c.", KEY.upper()):
+            key = answered(alice, key=odd)
+            assert find(support, odd)["Location"] == page_of(key)
+
+    def test_a_customer_alone_lists_their_latest_requests_and_nobody_elses(self, support, alice, monkeypatch):
+        keys = [answered(alice, key=f"k{n}", claimed_at=timezone.now() - timedelta(hours=n)) for n in range(3)]
+        answered(User.objects.create_user("bob"))
+        for most in (3, 2):
+            monkeypatch.setattr(finding_pages, "MOST_RESULTS", most)
+            page = find(support, "", "<alice@example.com>").content.decode()
+            assert re.findall(rf"{LIST}[\w-]+/change/", page) == [page_of(key) for key in keys[:most]]
+        assert "the latest 2 requests" in page
+
+    def test_a_search_that_ran_out_of_time_does_not_pass_one_record_off_as_the_only_one(self, support, monkeypatch):
+        key = claim(key=KEY)
+        monkeypatch.setattr(finding_pages, "PATIENCE", 0)
+        page = find(support, KEY)
+        assert "ran out of time" in text(page)
+        assert page_of(key) in page.content.decode()
+
     def test_a_key_with_a_space_needs_no_quotes(self, support, alice):
         key = answered(alice, key="order 7")
         assert find(support, "order 7", "alice")["Location"] == page_of(key)
@@ -96,10 +125,11 @@ class TestSearch:
         key = claim(key="order-7", scope=f"auth.user:{alice.pk}/shop.apikey:1f a.view:POST")
         assert find(support, "order-7", "alice")["Location"] == page_of(key)
 
-    def test_an_endpoint_that_was_only_counted_is_tried_too(self, support, alice):
+    def test_an_endpoint_that_was_only_counted_is_tried_too(self, support, alice, monkeypatch):
         """Such as that of a function, which no URL leads to."""
         key = answered(alice, endpoint="shop.billing.invoice:RUN")
-        assert "no record of this key" in text(find(support, KEY, "alice"))
+        monkeypatch.setattr(finding_pages, "PATIENCE", 0)
+        assert "ran out of time" in text(find(support, KEY, "alice"))
         count(RequestOutcome.NEW, 1, endpoint="shop.billing.invoice:RUN")
         assert find(support, KEY, "alice")["Location"] == page_of(key)
 
@@ -107,7 +137,7 @@ class TestSearch:
         ("key", "customer", "said"),
         [
             ("other", "alice", "no record of this key, but it does not know every scope."),
-            ("other", "", "add the customer."),
+            ("other", "", "No record has this key or reference."),
             ("other", "nobody", "Neither the customer nor the key was found."),
             ("ä", "alice", "This is neither a key nor a reference."),
         ],
@@ -196,6 +226,33 @@ def test_from_the_error_that_a_customer_reads_out_to_the_charge(committed, suppo
     assert by_reference["Location"] == by_key["Location"]
     page = support.get(by_key["Location"]).content.decode()
     assert f"/admin/payments/charge/{charge}/change/" in page
+
+
+def test_show_finds_a_customer_as_the_admin_does(alice, capsys):
+    hers, _his = answered(alice), answered(User.objects.create_user("bob"))
+    call_command("idempotency", "show", "--customer", "alice@example.com")
+    assert re.findall(r"default: (.+) sealed", capsys.readouterr().out) == [str(hers.pk)]
+
+
+def test_the_list_marks_only_what_needs_a_decision(support):
+    held(), held(sweep_after=NEVER), claim()
+    assert re.findall(r'idempotency-undecided">([^<]+)', support.get(LIST).content.decode()) == ["needs a decision"]
+
+
+def test_only_the_button_that_can_double_an_effect_looks_risky(admin_client):
+    key = held(sweep_after=NEVER)
+    page = admin_client.get(page_of(key)).content.decode()
+    assert re.findall(r"idempotency-risky[^>]+>([^<]+)", page) == ["Let a retry run it again"]
+    assert b'class="idempotency-risky"' in admin_client.get(f"{LIST}{key.pk}/release/").content
+
+
+def test_the_example_shows_amounts_in_the_unit_of_their_currency(support, alice):
+    for currency, shown in (("EUR", "35.00 EUR"), ("JPY", "3500 JPY")):
+        account = Account.objects.create(owner=alice, currency=currency, name=currency)
+        payment = CardPayment.objects.create(account=account, amount=3500, currency=currency)
+        assert shown in str(payment)
+        assert shown in text(support.get("/admin/payments/cardpayment/"))
+        assert f"Amount: {shown}" in text(support.get(f"/admin/payments/cardpayment/{payment.pk}/change/"))
 
 
 class TestStory:

@@ -85,7 +85,27 @@ def held(workshop, keys):
     return workshop.row()
 
 
+def test_the_options_of_django_may_stand_before_or_after_the_subcommand(keys):
+    assert command("sweep")[0]
+    assert command("sweep", "-v", "0", "--no-color") == command("-v", "0", "sweep") == ("", None)
+
+
 # --- show ---
+
+
+def test_show_reads_a_pasted_header(keys):
+    claim = keys.sealed(new_claim(key=str(uuid4())))
+    assert f"{claim.id} sealed" in command("show", f"Idempotency-Key:\u00a0\u201c{claim.key.upper()}\u201d")[0]
+
+
+def test_show_does_not_report_a_record_as_missing_when_the_time_ran_out(keys):
+    _, failure = command("show", keys.sealed(new_claim()).key, "--time-limit", "1e-9")
+    assert "raise --time-limit" in str(failure)
+    assert failure.returncode == 1
+
+
+def test_show_asks_what_to_search_for(keys):
+    assert "Give a key" in str(command("show")[1])
 
 
 def test_a_claim_in_flight_is_found_by_its_key_alone(keys):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from argparse import SUPPRESS
+from argparse import SUPPRESS, ArgumentParser
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
@@ -27,11 +27,19 @@ class Command(BaseCommand):
             subparser = subcommands.add_parser(name, help=description.partition("\n")[0], description=description)
             subparser.set_defaults(run=module.run)
             module.add_arguments(subparser)
-            for option in ("--settings", "--pythonpath"):
-                # manage.py has read them already, wherever they stand.
-                subparser.add_argument(option, default=SUPPRESS, help=SUPPRESS)
+            _add_options_of_django(subparser)
 
     def handle(self, *_: Any, **options: Any) -> None:
         if faults := problems():
             raise CommandError("\n".join(f"{message} {hint}" for message, hint in faults))
         options["run"](Output(self, options), options)
+
+
+def _add_options_of_django(subparser: ArgumentParser) -> None:
+    """Accept the options of every command after the subcommand too. A default would replace what stands before it."""
+    hidden: dict[str, Any] = {"default": SUPPRESS, "help": SUPPRESS}
+    subparser.add_argument("-v", "--verbosity", type=int, choices=range(4), **hidden)
+    for option in ("--settings", "--pythonpath"):
+        subparser.add_argument(option, **hidden)
+    for flag in ("--traceback", "--no-color", "--force-color"):
+        subparser.add_argument(flag, action="store_true", **hidden)

@@ -1,0 +1,57 @@
+"""Read a key or an id that a person has copied from a mail, a chat or a log."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from contextlib import suppress
+from uuid import UUID
+
+from .errors import MalformedKey
+from .keys import check_key, parse_key
+
+_QUOTES = "\"'`<>\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb\u2039\u203a"
+
+
+def tidy(text: str) -> str:
+    """Undo what editors do to a text: invisible characters, odd spaces and dashes, and quotes around it."""
+    replacements = {"Cf": "", "Cs": "", "Cc": " ", "Pd": "-"}
+    plain = "".join(replacements.get(unicodedata.category(char), char) for char in text)
+    return " ".join(plain.split()).strip(f"{_QUOTES} ")
+
+
+def read_reference(text: str, header: str) -> list[str]:
+    """Return each key or id that the text may mean, or nothing if it can be neither.
+
+    The text as it is counts too, because quotes and capitals can be part of a key.
+
+    :param header: the name of the header, which may have been copied with its value.
+    """
+    label = rf"^({re.escape(header)}|Idempotency[-_ ]Key|instance|reference)[{_QUOTES} ]*[:=]"
+    value = re.sub(label, "", tidy(text), flags=re.IGNORECASE)
+    bare = tidy(value.rstrip(".,;"))
+    cases = (bare.lower(), bare.upper()) if as_id(bare) else ()
+    spellings = []
+    for spelling in (text, text.strip(), tidy(text), value.strip(), tidy(value), bare, *cases):
+        with suppress(MalformedKey):
+            spellings.append(parse_typed_key(spelling))
+    return list(dict.fromkeys(spellings))
+
+
+def parse_typed_key(text: str) -> str:
+    """Return the key that is written exactly: as in the header, or as it is stored, with spaces and without quotes.
+
+    :raises MalformedKey: it is neither.
+    """
+    try:
+        return parse_key(text)
+    except MalformedKey:
+        return check_key(text)
+
+
+def as_id(key: str) -> UUID | None:
+    """Return the id that ``key`` could be. Most keys look like ids, and each id could be a key."""
+    try:
+        return UUID(key.lower())
+    except ValueError:
+        return None
