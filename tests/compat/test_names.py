@@ -187,7 +187,7 @@ def test_strict_keys_refuses_a_key_without_quotes(settings):
 
 @pytest.mark.parametrize("name", ["COUNTS_RETENTION", "DETACH_TIMEOUT", "REPLAYED_HEADER", "STRICT_KEYS", "TOMBSTONES"])
 def test_a_wrong_value_of_an_old_setting_is_a_fault(settings, name):
-    settings.IDEMPOTENCY = {name: 5}
+    settings.IDEMPOTENCY = {name: []}
     with pytest.deprecated_call(match=name):
         assert "must be" in conf.problems()[0][0]
 

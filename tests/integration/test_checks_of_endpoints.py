@@ -251,7 +251,7 @@ def test_the_check_names_what_the_setting_does_not(settings):
     assert check_views() == []
 
 
-@pytest.mark.parametrize("wrong", ["/admin/", ["admin/"], 5])
+@pytest.mark.parametrize("wrong", ["admin/", ["admin/"], 5])
 def test_a_wrong_setting_is_named(settings, wrong):
     settings.IDEMPOTENCY = {"UNPROTECTED": wrong}
     with pytest.raises(CommandError, match="URLs that begin with a slash"):
