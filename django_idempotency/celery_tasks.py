@@ -30,8 +30,8 @@ from .claims.claim import find_current_claim
 from .claims.claiming import outage_reported
 from .conf import current
 from .core.arguments import signature_of
-from .core.errors import IdempotencyError, InProgress
-from .core.policy import IdempotencyPolicy, ResolvedPolicy
+from .core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
+from .core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
 from .recovery import sweeping
@@ -57,7 +57,8 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
     """The base of a task whose function is under ``once``: ``@shared_task(base=IdempotentTask)``.
 
     If its worker is killed, the message is delivered again. If the key is in use, or the database is down, the task is
-    retried after the ``retry_after`` of the error, and then less and less often.
+    retried after the ``retry_after`` of the error, and then less and less often. Work that outlasts a limit of this
+    package runs at most three times.
     """
 
     acks_late = True
@@ -118,7 +119,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             with outage_reported():  # A base class or a decorator may look up the tenant.
                 return run()
         except IdempotencyError as error:
-            if error.retry_after is None or not may_send:
+            if not may_send or not self._may_wait(error):
                 raise
             raise self._wait(error) from error
         except (CancelledError, MemoryError, SystemExit) as error:
@@ -129,13 +130,28 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         finally:
             self._send_kept_back()
 
+    def _may_wait(self, error: IdempotencyError) -> bool:
+        """Return ``True`` if a retry should follow ``error``, ``False`` otherwise.
+
+        :raises MaxRetriesExceededError: the task has lost its lease too often.
+        """
+        runs: int = self.request.get(_CUT_OFF, 0) + 1
+        if isinstance(error, SilentTooLong):
+            return runs < MOST_CUT_OFF_RUNS and (self.max_retries is None or runs <= self.max_retries)
+        if isinstance(error, LeaseLost) and runs >= MOST_CUT_OFF_RUNS:
+            raise self.MaxRetriesExceededError(
+                f"{self.name} was cut off {runs} times, and has lost its key. Raise its lease above the time that it "
+                "takes, or IDEMPOTENCY['RENEWAL_CAP'] if the log says that it has passed."
+            ) from error
+        return error.retry_after is not None
+
     def _wait(self, error: IdempotencyError) -> Any:
         """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
         retries = self.request.retries
         self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
         try:
             return self._retry(
-                exc=error, countdown=error.retry_after, of_wait=self._find_hidden() | {"retries": retries}
+                exc=error, countdown=error.retry_after or 1.0, of_wait=self._find_hidden() | {"retries": retries}
             )
         finally:
             self.request.retries = retries
@@ -195,9 +211,11 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
         # Datadog and Sentry replace request.headers by their own.
-        pauses = {name: value for name, value in vars(self.request).items() if name in (_WAITED, _PAUSED)}
+        pauses = {name: value for name, value in vars(self.request).items() if name in (_WAITED, _PAUSED, _CUT_OFF)}
         headers = {**(self.request.headers or {}), **pauses, **(options.pop("headers", None) or {})}
         headers = {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
+        if isinstance(exc, SilentTooLong | LeaseLost):
+            headers[_CUT_OFF] = headers.get(_CUT_OFF, 0) + 1
         header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
         waited = headers.pop(header, 0.0)
         if isinstance(exc, IdempotencyError):
@@ -231,12 +249,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
 
     def _is_awaiting_lease(self, exc: Exception | None, waited: float) -> bool:
         """Return ``True`` if the task may not give up yet, because the lease of a killed worker may still run."""
-        if not isinstance(exc, InProgress):
-            return False
-        policy = self._find_policy()
-        lease = policy.lease.total_seconds()
-        takes_several_pauses = policy.longest_pause < lease  # Otherwise, the first pause has outlasted the lease.
-        return takes_several_pauses and waited < lease
+        return isinstance(exc, InProgress) and waited < self._find_policy().lease.total_seconds()
 
     def _find_longest_pause(self) -> float:
         longest = min(_LONGEST_PAUSE, self._find_policy().longest_pause)
@@ -292,6 +305,9 @@ _WAITED = "idempotency_waited"
 
 _PAUSED = "idempotency_paused"
 """The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
+
+_CUT_OFF = "idempotency_cut_off"
+"""The header with the number of runs that a limit of this package has cut off."""
 
 _LONGEST_PAUSE = 600.0
 """Seconds between two retries of a task that waits for its key."""

@@ -30,7 +30,7 @@ from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
 from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
 from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit, restore
-from .claim import Claim, HandlerResult, is_rolled_back
+from .claim import Claim, HandlerResult, SilenceLimit, is_rolled_back
 from .transactions import Block, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
@@ -331,6 +331,9 @@ class AtomicClaim(TransactionalClaim):
         self.transactions.refuse_outer_blocks()
         self.transactions.mark_beginnings()
         first, savepoint = self.transactions.keep_front(self.store.alias), savepoint_on(self.block.connection)
+        if self.block.outermost:
+            of_lease = SilenceLimit(self.row.lease, "its lease (lease=... or IDEMPOTENCY['LEASE'])")
+            self.silence_limit = of_lease if self.row.silence is None else SilenceLimit(self.row.silence)
         answer = self.store.claim(
             self.row, watch_transaction=self.block.outermost, first=first, then=savepoint.statement
         )

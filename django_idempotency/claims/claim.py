@@ -6,10 +6,12 @@ import logging
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
+from time import monotonic
 from typing import Any
 from uuid import UUID
 
 from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.db.models.functions import Now
 
 from ..core.contexts import contextmanager
 from ..core.errors import (
@@ -17,6 +19,7 @@ from ..core.errors import (
     IdempotencyError,
     LeaseLost,
     OutcomeUnknown,
+    SilentTooLong,
     StoreUnavailable,
     TransactionConflict,
 )
@@ -24,6 +27,7 @@ from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
+from ..models import IdempotencyKey
 from ..retention import coverage
 from ..signals import report
 from ..storage import Store
@@ -34,6 +38,7 @@ from ..storage.errors import (
     is_in_broken_transaction,
     is_lost,
     keeps_session,
+    may_follow_silence,
     may_hide_outage,
     sqlstate,
     transient_cause,
@@ -89,6 +94,14 @@ class Reporter:
         report(outcome, self.endpoint, record_id=self.record_id, using=self.using)
 
 
+@dataclass(frozen=True)
+class SilenceLimit:
+    """How long a transaction may go without a statement, and the option that says so."""
+
+    seconds: float
+    option: str = "IDEMPOTENCY['RENEWAL_CAP']"
+
+
 class Claim:
     """A claim, from the attempt to own its key to the end of its transactions. Each mode has a subclass.
 
@@ -100,6 +113,9 @@ class Claim:
 
     is_over = False
     """Whether its transactions have ended."""
+
+    silence_limit: SilenceLimit | None = None
+    """None unless this claim has asked the database to watch over a transaction."""
 
     def __init__(
         self,
@@ -115,6 +131,7 @@ class Claim:
         self.transactions = transactions
         self.after_end: list[Callable[[], None]] = []
         """They are called when the transactions of the claim have ended, with any outcome."""
+        self._began = monotonic()
         self._reporter = reporter
         self._arrival: RequestOutcome | None = None
         self.outer: Claim | None = None
@@ -227,11 +244,28 @@ class Claim:
     def require_session(self, error: BaseException | None = None) -> None:
         """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
         if self.has_lost_session:
+            self._refuse_if_overdue(error)
             logger.warning(
                 "%s: the session of the database has ended, and the view went on.", self.row.id, exc_info=error
             )
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict
+
+    def find_outlasted_limit(self) -> SilenceLimit | None:
+        """Return the limit of this claim, or that of a caller, if the work has run for long enough to reach it."""
+        limit = self.silence_limit
+        if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit.seconds:
+            return limit
+        return None if self.outer is None else self.outer.find_outlasted_limit()
+
+    def _refuse_if_overdue(self, error: BaseException | None) -> None:
+        """:raises SilentTooLong: our own limit explains why the session has ended."""
+        if limit := self.find_outlasted_limit():
+            reason = f"its session has ended, as it does after {limit.seconds:g} s without a statement"
+            reason = f"{reason}. To allow more, raise {limit.option}"
+            logger.error("%s was rolled back by the database: %s.", self.row.id, reason, exc_info=error)
+            self.ended = RequestOutcome.UNAVAILABLE
+            raise SilentTooLong(reason) from error
 
     def is_of_driver(self, error: BaseException | None) -> bool:
         """Return ``True`` for an error that Django has neither wrapped nor noted, such as one of psycopg's copy()."""
@@ -242,6 +276,8 @@ class Claim:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
         first, is_of_driver = find_first_failure(error), self.is_of_driver(error)
         if (is_of_driver or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
+            if may_follow_silence(first):
+                self._refuse_if_overdue(error)
             # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
             # which may run into its time limit in each retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
@@ -267,6 +303,8 @@ class Claim:
         except BaseException as error:
             self.roll_back()  # A time limit may have interrupted this.
             raised = outcome_of(error)
+            if isinstance(error, SilentTooLong) and self.outer is None and self._is_worth_a_retry():
+                raise self._address(TransactionConflict()) from error
             if isinstance(error, IdempotencyError):
                 self._address(error)
             raise
@@ -282,6 +320,14 @@ class Claim:
                     self._reporter.report_end(outcome)
             for call in self.after_end:
                 call()
+
+    def _is_worth_a_retry(self) -> bool:
+        """Return ``True`` if another attempt has the key by now, or the database is down, ``False`` otherwise."""
+        kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
+        try:
+            return repeat_if_broken(connections[self.store.alias], kept.exists)
+        except (DatabaseFailure, TransactionConflict):
+            return True
 
     def _address(self, error: IdempotencyError) -> IdempotencyError:
         """Return ``error`` with the id of the record, and with advice that fits the client of this claim."""

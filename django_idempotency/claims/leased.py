@@ -17,7 +17,7 @@ from ..storage.connecting import repeat_if_broken
 from ..storage.transactions import has_lost_session
 from . import renewal
 from .atomic import TransactionalClaim
-from .claim import Claim
+from .claim import Claim, SilenceLimit
 from .transactions import refuse_outer_block
 
 logger = logging.getLogger("django_idempotency")
@@ -68,7 +68,8 @@ class CommittedClaim(Claim):
 
     def watch_transaction(self) -> None:
         """Limit how long the open transaction may be silent. As long as it is open, the lease is renewed."""
-        session = self.store.watch_transaction(renewal.longest_silence(self.row.lease))
+        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
+        session = self.store.watch_transaction(self.silence_limit.seconds)
         if self._renewal is not None:
             self._renewal.session = session
 
@@ -107,7 +108,8 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         """Claim, and begin the transaction of the effect. Return None if the isolation level does not allow that."""
         # Begin no other transaction yet: the claim may wait for a duplicate, and others could hold locks meanwhile.
         self.block = self.transactions.open_block(self.store.alias)
-        answer = self.store.claim_and_begin(self.row, silence=renewal.longest_silence(self.row.lease))
+        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
+        answer = self.store.claim_and_begin(self.row, silence=self.silence_limit.seconds)
         if answer.verdict is Verdict.CLAIMED:
             self._session = answer.session
         else:

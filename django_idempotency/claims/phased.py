@@ -10,16 +10,25 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections
 
-from ..core.errors import IdempotencyError, LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, is_failure
+from ..core.errors import (
+    IdempotencyError,
+    LeaseLost,
+    LoggableError,
+    NeedsReview,
+    OutcomeUnknown,
+    is_failure,
+    with_causes,
+)
 from ..core.operations import registry
 from ..core.outcome_rules import Decision, declared_status
+from ..core.policy import MOST_CUT_OFF_RUNS
 from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
 from ..failpoints import hit_failpoint
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import error_class
+from ..storage.errors import error_class, may_follow_silence
 from ..storage.transactions import has_lost_session
 from .claim import HandlerResult
 from .leased import CommittedClaim
@@ -188,6 +197,7 @@ class PhasedClaim(CommittedClaim):
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)
         else:
+            error = self.review_if_cut_off(error, self._earlier_attempts + 1) or error
             cause = self.doubt or error or UnfinishedOperation()
             traceback = None if isinstance(error, IdempotencyError) and error.retry_after is not None else error
             needs_review = isinstance(error, NeedsReview)
@@ -196,6 +206,13 @@ class PhasedClaim(CommittedClaim):
             self.hold(describe(cause), sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=traceback)
             lease_left = 0.0 if end_lease else record.lease_left or 0.0
             raise OutcomeUnknown(retry_after=max(1.0, lease_left + self._time_for_sweeper())) from error
+
+    def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
+        """Return why no attempt should follow, if our own limit has ended a phase after so many ``attempts``."""
+        limit = self.find_outlasted_limit()
+        if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_follow_silence, with_causes(error))):
+            return None
+        return NeedsReview(f"a phase may go only {limit.seconds:g} s without a statement; raise {limit.option}")
 
     def _time_for_sweeper(self) -> float:
         """Return the seconds that the client must leave to a sweeper after the lease.

@@ -183,6 +183,24 @@ class TransactionConflict(_Retryable):
     detail = "Nothing was kept. Repeat the request with the same key."
 
 
+class SilentTooLong(TransactionConflict):
+    """The work went without a statement for longer than this package allows. A retry would end in the same way."""
+
+    slug = "silent-too-long"
+    title = "The request took longer than the server allows"
+    detail = "This attempt was rolled back. Repeat it only when the server allows more time, and with the same key."
+
+    def __init__(self, reason: str = "it went too long without a statement") -> None:
+        """:param reason: names the option to raise. It is for the log, not for the client."""
+        super().__init__()
+        self.args = (reason,)
+        self.reason = reason
+        self.retry_after = None
+
+    def __str__(self) -> str:
+        return f"The work was rolled back: {self.reason}"
+
+
 class BrokenTransaction(IdempotencyError):
     """The view returned a response, and its transaction could no longer commit."""
 
@@ -192,9 +210,9 @@ class BrokenTransaction(IdempotencyError):
 
 
 def is_failure(error: BaseException | None) -> bool:
-    """Return ``True`` for a refusal that a retry may get past, and for a broken transaction, ``False`` otherwise."""
+    """Return ``True`` for a refusal that a retry may get past, and for a lost transaction, ``False`` otherwise."""
     may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
-    return may_pass or isinstance(error, BrokenTransaction)
+    return may_pass or isinstance(error, BrokenTransaction | SilentTooLong)
 
 
 def without_arguments(error: BaseException) -> BaseException:

@@ -24,6 +24,9 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
 
 UNSAFE_METHODS = frozenset({"POST", "PUT", "PATCH", "DELETE"})
 
+MOST_CUT_OFF_RUNS = 3
+"""How often work runs that a limit of this package cuts off. The first time, its process may just have been paused."""
+
 
 class PolicyError(ValueError):
     """A policy that is wrong. It is raised where the policy is written, so at import."""

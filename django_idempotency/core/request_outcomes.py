@@ -49,7 +49,8 @@ class RequestOutcome(str, Enum):
 
     UNAVAILABLE = "unavailable"
     """503: the database of the keys did not answer, or the view lost its session with any database. If the request
-    also counts as NEW, the view has run. A retry gets its outcome, or runs it again if it was rolled back."""
+    also counts as NEW, the view has run. A retry gets its outcome, or runs it again if it was rolled back.
+    Also the 500 of a view that was silent for too long."""
 
     OBSERVED = "observed"
     """It had a key and ran unprotected, by the setting OBSERVE_ONLY."""

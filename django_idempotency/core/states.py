@@ -158,3 +158,5 @@ class ClaimRow:
     mode: IdempotencyMode
     lease: float
     max_wait: float
+    silence: float | None = None
+    """How long the transaction of an ATOMIC claim may go without a statement. None: as long as the lease."""

@@ -33,6 +33,7 @@ STATUSES: dict[type[errors.IdempotencyError], int] = {
     errors.TooLate: 410,
     errors.KeyReused: 422,
     errors.BrokenTransaction: 500,
+    errors.SilentTooLong: 500,
     errors.StoreUnavailable: 503,
     errors.OutcomeUnknown: 503,
     errors.TransactionConflict: 503,

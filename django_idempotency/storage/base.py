@@ -43,6 +43,9 @@ class Store(Protocol):
     renews_leases: bool
     """Whether another connection can renew a lease while the owner's transaction is open."""
 
+    limits_silence: bool
+    """Whether ``watch_transaction`` has an effect."""
+
     partitioned: bool
     """Whether a record can only be sealed into a partition for its expiry."""
 
@@ -51,7 +54,7 @@ class Store(Protocol):
     ) -> ClaimAnswer:
         """Try to claim the key.
 
-        :param watch_transaction: call ``watch_transaction`` with the lease in the same round trip.
+        :param watch_transaction: call ``watch_transaction`` with the claim's silence in the same round trip.
         :param first: SQL that is sent before the claim in the same message, such as a savepoint; ``then``, after it.
         """
         ...
@@ -72,7 +75,8 @@ class Store(Protocol):
     def watch_transaction(self, seconds: float) -> int | None:
         """Watch over the open transaction of an effect, whose owner may hang.
 
-        PostgreSQL ends it if no statement comes for so long. The other databases have no such limit.
+        PostgreSQL ends it if no statement comes for so long, or if the owner's host has vanished. The other databases
+        have no such limit.
 
         :returns: the session of the server, if another connection can see whether this transaction is open.
         """
@@ -177,6 +181,10 @@ class Store(Protocol):
 
     def now(self) -> float:
         """Return the time in seconds since the epoch, by the clock that measures leases."""
+        ...
+
+    def age_of_claim(self, id: UUID) -> float:
+        """Return how long the key has been in flight, or 0 if it is not any more."""
         ...
 
     def find(self, id: UUID) -> Record | None:

@@ -90,6 +90,9 @@ def _ends_session(error: BaseException) -> bool:
 JUST_MOVING = "40001"
 """SQLSTATE of a write to a row that is being moved to another partition: its claim has just been sealed."""
 
+SILENT = "25P03"
+"""SQLSTATE with which a session is ended whose transaction went too long without a statement."""
+
 _POOL_IS_BUSY = "53300"
 """SQLSTATE with which Odyssey ends a session that has waited too long for a connection to the server."""
 
@@ -99,7 +102,7 @@ _TRANSIENT = {
     "55P03": "it waited too long for a lock",
     "57014": "a statement of it was cancelled, or ran into statement_timeout",
     "25P04": "it took longer than transaction_timeout",
-    "25P03": "it went too long without a statement; the limit is its lease in ATOMIC mode, RENEWAL_CAP otherwise, or "
+    SILENT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set in ATOMIC mode, or "
     "the server's idle_in_transaction_session_timeout if that is shorter",
 }
 
@@ -118,7 +121,7 @@ def may_pass(error: BaseException) -> bool:
 
 def keeps_session(error: BaseException) -> bool:
     """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
-    return sqlstate(error) in _TRANSIENT.keys() - {"25P03", "25P04"}  # These two time limits end it.
+    return sqlstate(error) in _TRANSIENT.keys() - {SILENT, "25P04"}  # These two time limits end it.
 
 
 def is_out_of_reach(error: BaseException) -> bool:
@@ -132,6 +135,15 @@ def is_out_of_reach(error: BaseException) -> bool:
     # Most errors of SQLite have none.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
     return is_lost(state) and has_state
+
+
+def may_follow_silence(error: BaseException) -> bool:
+    """Return ``True`` if a session was ended for its silence, or without a reason, ``False`` otherwise.
+
+    The reason is lost if the connection is reset before the driver has read it.
+    """
+    state = sqlstate(error)
+    return state == SILENT or (is_out_of_reach(error) and (state is None or state.startswith("08")))
 
 
 def has_no_room(error: BaseException) -> bool:

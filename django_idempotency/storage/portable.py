@@ -34,6 +34,7 @@ from .schema import refuse_format_1
 
 class PortableStore:
     renews_leases = False
+    limits_silence = False
     partitioned = False
 
     def __init__(self, alias: str) -> None:
@@ -224,6 +225,10 @@ class PortableStore:
 
     def _now(self) -> datetime:
         return as_kept(datetime.fromtimestamp(self.now(), timezone.utc))
+
+    def age_of_claim(self, id: UUID) -> float:
+        times = [*self._keys.filter(id=id, state=State.IN_FLIGHT.value).values_list("claimed_at", flat=True).iterator()]
+        return (self._now() - times[0]).total_seconds() if times else 0.0
 
     def find(self, id: UUID) -> Record | None:
         return _found(self._keys.filter(id=id), self._now())

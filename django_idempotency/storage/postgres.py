@@ -45,7 +45,18 @@ UPDATE idempotency_key_in_flight SET
 WHERE id = %s AND owner_token = %s
 """
 _FIND = "SELECT idempotency_record_v1(k)::text FROM idempotency_key AS k WHERE k.id = %s"
-_LIMIT_SILENCE = "SELECT pg_backend_pid(), idempotency_limit_silence_v1({})"
+_AGE = "SELECT extract(epoch FROM clock_timestamp() - claimed_at) FROM idempotency_key_in_flight WHERE id = %s"
+# The host of a slow owner answers these probes. One that has vanished does not, and loses its locks after 30 seconds.
+_KEEPALIVES = {
+    "tcp_keepalives_idle": 15,
+    "tcp_keepalives_interval": 5,
+    "tcp_keepalives_count": 3,
+    "tcp_user_timeout": 30_000,  # No probe is sent while an answer of the server is not acknowledged.
+}
+_WATCH = ", ".join(
+    ["idempotency_limit_silence_v1({})", *(f"set_config('{name}', '{to}', true)" for name, to in _KEEPALIVES.items())]
+)
+_LIMIT_SILENCE = f"SELECT pg_backend_pid(), {_WATCH}"
 # A transaction, and each savepoint in it, gets an id when it writes, and holds a lock on that id. If the write was in a
 # block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
 _HAS_WRITTEN = """
@@ -96,6 +107,7 @@ _LONGEST_TIMEOUT = 2**31 - 1
 
 class PostgresStore:
     renews_leases = True
+    limits_silence = True
     partitioned = True
 
     def __init__(self, alias: str) -> None:
@@ -109,11 +121,11 @@ class PostgresStore:
             mode=claim.mode.value,
             lease=claim.lease,
             max_wait=claim.max_wait,
-            watch_transaction=watch_transaction,
+            silence=(claim.silence or claim.lease) if watch_transaction else None,
             then=then,
         )
         arguments = (claim.id, claim.scope, claim.key, claim.fingerprint, claim.owner_token)
-        answer, session = self._row(statement, arguments, first=first, may_begin=then is not None)
+        answer, session, *_ = self._row(statement, arguments, first=first, may_begin=then is not None)
         if answer.startswith("{"):
             return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer))
         return ClaimAnswer(Verdict(answer), session=session)
@@ -283,6 +295,9 @@ class PostgresStore:
     def now(self) -> float:
         return float(self._value(_NOW, ()))
 
+    def age_of_claim(self, id: UUID) -> float:
+        return float(self._value(_AGE, (id,)) or 0)
+
     def find(self, id: UUID) -> Record | None:
         found = self._value(_FIND, (id,))
         return None if found is None else _record(id, found)
@@ -323,10 +338,12 @@ class PostgresStore:
 
 @lru_cache
 def _claim_statement(
-    *, scheme: int, mode: str, lease: float, max_wait: float, watch_transaction: bool, then: str | None
+    *, scheme: int, mode: str, lease: float, max_wait: float, silence: float | None, then: str | None
 ) -> str:
-    terms = f"{scheme}::smallint, '{mode}', {lease}, {max_wait}, {watch_transaction}"
+    terms = f"{scheme}::smallint, '{mode}', {lease}, {max_wait}, false"
     claim = f"SELECT idempotency_claim_v1(%s, %s, %s, %s, %s, {terms}), pg_backend_pid()"
+    if silence is not None:
+        claim = f"{claim}, {_WATCH.format(silence)}"
     return f"{claim}; {then}" if then else claim
 
 

@@ -24,10 +24,11 @@ from django.db import transaction
 from kombu.exceptions import OperationalError
 
 from django_idempotency import IdempotencyMode, celery_tasks, functions
-from django_idempotency.core.errors import InProgress, KeyReused, TransactionConflict
+from django_idempotency.core.errors import InProgress, KeyReused, LeaseLost, SilentTooLong, TransactionConflict
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
 from django_idempotency.tasks import IdempotentTask
+from tests.support.silence import outlast_the_limit
 
 pytestmark = pytest.mark.wide
 
@@ -463,6 +464,14 @@ class TestDelivery:
         with pytest.raises(raised):
             worker.work()
 
+    def test_a_task_that_loses_its_lease_each_time_ends_and_names_the_option(self, worker):
+        worker.declare(raising(LeaseLost()), "fenced").delay(7)
+        for _ in range(2):
+            with pytest.raises(Retry):
+                worker.work()
+        with pytest.raises(MaxRetriesExceededError, match="Raise its lease"):
+            worker.work()
+
     def test_a_task_that_gets_its_function_late_is_retried(self, worker):
         class Late(IdempotentTask):
             name = "tests.late"
@@ -690,3 +699,19 @@ def test_an_annotation_of_the_call_runs_for_each_message(worker):
         task.delay(7)
         worker.work()
     assert seen == ["message", "effect", "message"]
+
+
+@pytest.mark.full
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.skipif("db.connection.vendor != 'postgresql'", reason="only PostgreSQL limits silence")
+@pytest.mark.parametrize(("max_retries", "runs"), [(0, 1), (1, 2), (None, 3)])
+def test_a_task_that_is_silent_for_too_long_ends_and_names_the_option(worker, settings, max_retries, runs):
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | dict.fromkeys(["LEASE", "RENEWAL_CAP"], timedelta(seconds=1))
+    worker.declare(lambda order: outlast_the_limit(), f"silent_{runs}", max_retries=max_retries).delay(7)
+    for _ in range(runs - 1):
+        with pytest.raises(Retry):
+            worker.work()
+    with pytest.raises(SilentTooLong, match="RENEWAL_CAP"):
+        worker.work()
+    with pytest.raises(Empty):
+        worker.next()

@@ -151,6 +151,7 @@ class TestALapsedLease:
         site.add(viewset(Handling(answers()), {"mode": IdempotencyMode.LEASED}))
         site.send()
         put_back(lease=timedelta(seconds=20))
+        IdempotencyKey.objects.update(claimed_at=timezone.now() - timedelta(hours=1))
         response = site.send()
         assert problem(response) == "in-progress"
         assert 18 <= int(response.headers["Retry-After"]) <= 20
@@ -163,6 +164,7 @@ class TestALapsedLease:
         site.add(viewset(Handling(answers()), {"mode": IdempotencyMode.LEASED, "retention": timedelta(minutes=5)}))
         site.send()
         put_back(lease=timedelta(minutes=15))
+        IdempotencyKey.objects.update(claimed_at=timezone.now() - timedelta(hours=1))
         response = site.send()
         assert (problem(response), response.headers["Retry-After"]) == ("in-progress", "150")
 

@@ -26,6 +26,7 @@ PUBLISHED = {
     "store-unavailable": 503,
     "outcome-unknown": 503,
     "transaction-conflict": 503,
+    "silent-too-long": 500,
     "broken-transaction": 500,
 }
 ARGUMENTS = {
