@@ -293,6 +293,8 @@ def empty(alias: str) -> None:
 
 def doctor(lab: Laboratory, function: str, old: str, new: str) -> None:
     """Replace a part of one of our SQL functions in this laboratory: what it is there for is seen without it."""
-    text = resources.files("django_idempotency.storage").joinpath("sql", f"{function}.sql").read_text(encoding="utf-8")
+    text = (
+        resources.files("django_idempotency.migrations").joinpath("sql", f"{function}.sql").read_text(encoding="utf-8")
+    )
     assert text.count(old) == 1, f"{function} has not one {old!r}"
     lab.do(text.replace(old, new))
