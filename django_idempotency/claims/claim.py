@@ -37,7 +37,6 @@ from ..storage.errors import (
     is_cut_short,
     is_in_broken_transaction,
     is_lost,
-    keeps_session,
     may_follow_silence,
     may_hide_outage,
     sqlstate,
@@ -281,8 +280,7 @@ class Claim:
             # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
             # which may run into its time limit in each retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
-            if not keeps_session(first):
-                self.ended = RequestOutcome.UNAVAILABLE
+            self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
         # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
         if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):

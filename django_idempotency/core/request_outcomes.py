@@ -48,7 +48,7 @@ class RequestOutcome(str, Enum):
     """It came in the last quarter of the retention of its record. It also counts with its own outcome."""
 
     UNAVAILABLE = "unavailable"
-    """503: the database of the keys did not answer, or the view lost its session with any database. If the request
+    """503: the database of the keys did not answer, or any database rolled the view back. If the request
     also counts as NEW, the view has run. A retry gets its outcome, or runs it again if it was rolled back.
     Also the 500 of a view that was silent for too long."""
 
@@ -95,6 +95,8 @@ _REFUSALS: dict[type[BaseException], RequestOutcome] = {
     errors.MalformedBody: RequestOutcome.REFUSED,
     errors.LeaseLost: RequestOutcome.FENCED,
     errors.StoreUnavailable: RequestOutcome.UNAVAILABLE,
+    errors.TransactionConflict: RequestOutcome.UNAVAILABLE,
+    errors.SilentTooLong: RequestOutcome.UNAVAILABLE,
     errors.OutcomeUnknown: RequestOutcome.UNAVAILABLE,
 }
 

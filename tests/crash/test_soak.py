@@ -41,8 +41,7 @@ LONG = SECONDS >= 120
 """Long enough that each kind of upkeep certainly found something to do in the middle of it."""
 
 CLIENTS = 6
-LATER = {"in-progress", "lease-lost", "store-unavailable", "transaction-conflict", "outcome-unknown", "silent-too-long"}
-"""The last one meets a worker that was suspended, so the client of this test tries again."""
+LATER = {"in-progress", "lease-lost", "store-unavailable", "transaction-conflict", "outcome-unknown"}
 HURRY = {"IDEMPOTENCY_LEASE": "1", "IDEMPOTENCY_STALE_AFTER": "1", "PROCESSOR_TIMEOUT": "0.5"}
 """Leases end and claims become stale while the test can wait for it, here and at whoever sweeps."""
 

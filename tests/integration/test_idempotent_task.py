@@ -569,7 +569,8 @@ class TestDelivery:
             worker.work()
         assert Group.objects.filter(name="tests.joined").exists()
 
-    def test_it_is_given_up_after_a_time_with_the_reason(self, worker):
+    def test_it_is_given_up_after_a_time_with_the_reason(self, worker, settings):
+        settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"LEASE": timedelta(seconds=2)}
         worker.declare(raising(InProgress()), "stuck", give_up_after=timedelta(seconds=4)).delay(7)
         for _ in range(5):  # more often than Celery retries by itself
             with pytest.raises(Retry):
