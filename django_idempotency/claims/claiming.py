@@ -39,6 +39,7 @@ from ..storage.transactions import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
 from .leased import LeasedClaim
+from .packing import unpack_by_operation
 from .phased import PhasedClaim
 from .transactions import RequestTransactions
 
@@ -285,7 +286,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         from ..compat.records.rules import note_packing
 
         return Replay(note_packing(record.response, attempt.policy))
-    return Replay(record.response)
+    return Replay(unpack_by_operation(record.response, attempt.policy))
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
