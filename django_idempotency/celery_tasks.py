@@ -66,7 +66,7 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
     max_retries = None
 
     give_up_after = timedelta(hours=1)
-    """How long a task waits for its key, at least one lease. Without ``max_retries``, also the sum of its other pauses."""
+    """How long a task waits for its key, at least one lease. Without ``max_retries``, also its other pauses in all."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)

@@ -586,7 +586,7 @@ def test_a_function_that_fails_after_the_operation_invites_a_retry_only_with_a_k
     assert (problem(keyless), keyless.get("Retry-After")) == ("outcome-unknown", None)
     assert (problem(keyed), keyed.get("Retry-After")) == ("outcome-unknown", "1")
     assert (site.send().status_code, rows()) == (201, 4)
-    assert "unavailable" not in heard.take()
+    assert heard.take().count("unavailable") == (2 if fail is time_out else 0), "only the function counts so"
 
 
 @pytest.mark.wide
