@@ -51,11 +51,15 @@ def describe_commands():
 def _describe_parser(command, parser):
     actions = parser._actions  # argparse has no public way to list them.
     positional = [each for each in actions if not each.option_strings]
-    yield f"{command} requires {sorted(each.dest for each in actions if each.required) or 'nothing'}"
+    # An argument that becomes optional breaks no caller, so it only adds facts.
+    required = {each.dest for each in actions if each.required}
+    for given in (required, required | {each.dest for each in positional}):
+        yield f"{command} requires no more than {sorted(given)}"
     for action in actions:
         for flag in action.option_strings or [f"argument {positional.index(action) + 1}"]:
             # call_command() takes an option under its dest too.
-            yield f"{command} takes {flag} (dest={action.dest}, nargs={action.nargs}, default={show(action.default)})"
+            for nargs in (None, "?") if action.nargs == "?" else (action.nargs,):
+                yield f"{command} takes {flag} (dest={action.dest}, nargs={nargs}, default={show(action.default)})"
             yield from (f"{command} takes {choice} for {flag}" for choice in action.choices or ())
         if isinstance(action.choices, dict):
             for name, subparser in action.choices.items():
