@@ -2,45 +2,96 @@
 
 from __future__ import annotations
 
+import asyncio
+import random
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from copy import copy
+from datetime import timedelta
+from math import inf
 from typing import Any
 from uuid import UUID
 
 from httpx import Response
 from httpx_retries import Retry
 
-from .core.keys import parse_key
+from .core.keys import check_sent_key, parse_key
 
 __all__ = ["keyed"]
 
 
-class _StillRunning(Exception):
-    """An earlier attempt is still running, or its worker has died and its lease has not expired."""
+class _MayPass(Exception):
+    """Another attempt can get another response."""
 
 
-def _check_whether_running(response: Response) -> None:
-    # Without Retry-After, a 409 is the response of the view, and no retry gets another one.
-    if response.status_code == 409 and "Retry-After" in response.headers:
-        raise _StillRunning
+def _check_whether_final(response: Response) -> None:
+    if "Retry-After" in response.headers and response.status_code in (409, 500):
+        raise _MayPass
+    # Without it, a 409 is the response of the view, and a problem document says that a retry would fail too.
+    if response.status_code == 500 and response.headers.get("Content-Type") != "application/problem+json":
+        raise _MayPass
 
 
-_UNTIL_ANSWERED = Retry(
-    total=8,
-    allowed_methods=["POST", "PATCH"],
-    status_forcelist=[429, 500, 502, 503, 504],
-    validate_response=_check_whether_running,
-    retry_on_exceptions=[*Retry.RETRYABLE_EXCEPTIONS, _StillRunning],
-    # This counts where there is no Retry-After, and makes about a minute in all.
-    backoff_factor=0.5,
-)
+class _UntilDeadline(Retry):
+    """In ``Retry`` itself, Retry-After replaces the backoff, and ``total_timeout`` counts only the pauses."""
+
+    _ends_at = inf
+
+    def increment(self) -> Retry:
+        following = copy(self)
+        following.attempts_made += 1
+        # The clock starts in the copy, so the same arguments can be used again later.
+        following._ends_at = min(self._ends_at, time.monotonic() + (self.total_timeout or inf))  # noqa: SLF001
+        return following
+
+    def is_exhausted(self) -> bool:
+        return time.monotonic() >= self._ends_at or super().is_exhausted()
+
+    def backoff_strategy(self) -> float:
+        # Retry caps a pause after the jitter, so all clients would come back at the same interval.
+        return random.uniform(0.5, 1) * 2.0 ** min(self.attempts_made - 1, 3)  # noqa: S311 - no secret
+
+    def sleep(self, response: Response | Exception) -> None:
+        time.sleep(self._take_pause(response))
+
+    async def asleep(self, response: Response | Exception) -> None:
+        await asyncio.sleep(self._take_pause(response))
+
+    def _take_pause(self, response: Response | Exception) -> float:
+        pause = self.backoff_strategy()
+        if isinstance(response, Response):
+            with suppress(ValueError):
+                pause = max(pause, self.parse_retry_after(response.headers.get("Retry-After", "0")))
+        pause = max(0, min(pause, self._ends_at - time.monotonic()))
+        self.elapsed_sleep += pause
+        return pause
 
 
-def keyed(key: str | UUID) -> dict[str, Any]:
+def keyed(
+    key: str | UUID, *, headers: Mapping[str, str] | None = None, deadline: float | timedelta = 120
+) -> dict[str, Any]:
     """Return the arguments that make ``httpx_retries.retry_request`` repeat a POST or PATCH under ``key``.
 
     :param key: the key of the intent, such as a column of its row. A key that is made for this call protects nothing.
+    :param headers: other headers of the request.
+    :param deadline: for how many seconds after the first failure it is repeated.
     :raises MalformedKey: no server would accept it.
     """
     if not isinstance(key, str | UUID):
         raise TypeError(f"A key must be a str or a UUID, such as that of a saved row, not {type(key).__name__}.")
-    parse_key(f"{key}")
-    return {"headers": {"Idempotency-Key": f"{key}"}, "extensions": {"retry": _UNTIL_ANSWERED}}
+    check_sent_key(parse_key(f"{key}"))
+    seconds = deadline.total_seconds() if isinstance(deadline, timedelta) else deadline
+    if not isinstance(seconds, int | float) or not seconds > 0:
+        raise ValueError(f"deadline must be a positive number of seconds or a timedelta, not {deadline!r}.")
+    retry = _UntilDeadline(
+        total=sys.maxsize,
+        total_timeout=seconds,
+        allowed_methods=["POST", "PATCH"],
+        status_forcelist=[429, 502, 503, 504],
+        validate_response=_check_whether_final,
+        retry_on_exceptions=[*Retry.RETRYABLE_EXCEPTIONS, _MayPass],
+    )
+    others = {name: value for name, value in (headers or {}).items() if name.lower() != "idempotency-key"}
+    return {"headers": {**others, "Idempotency-Key": f"{key}"}, "extensions": {"retry": retry}}

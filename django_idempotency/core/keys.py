@@ -23,6 +23,11 @@ MAX_FIELD_LENGTH = 2048
 BARE_KEY = re.compile(r"[!#-+\--:<-\[\]-~]+")
 _PRINTABLE_ASCII = re.compile(r"[ -~]*")
 
+# What JavaScript, Python, Java, Go, C, Swift and C# print for a value that is missing, or that is not the key itself.
+_PLACEHOLDER = re.compile(
+    r"undefined|null|none|nil|nan|<nil>|<null>|\(null\)|<no value>|\[object \w+\]|0{8}(-0{4}){3}-0{12}", re.IGNORECASE
+)
+
 _RULE = f"a key has 1 to {MAX_KEY_LENGTH} printable ASCII characters"
 
 
@@ -60,6 +65,17 @@ def check_key(value: object) -> str:
     if not _PRINTABLE_ASCII.fullmatch(text):
         raise _malformed("it has a character outside printable ASCII")
     return _checked(text)
+
+
+def check_sent_key(value: object) -> str:
+    """Return a key that a client has sent.
+
+    :raises MalformedKey: it is none, or it stands for a missing value, which all intents of the client would share.
+    """
+    key = check_key(value)
+    if _PLACEHOLDER.fullmatch(key):
+        raise MalformedKey(f"it is {key!r}, which a program prints for a missing value; create a key for each intent")
+    return key
 
 
 def _string_item(value: str) -> str:

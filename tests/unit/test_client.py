@@ -6,10 +6,12 @@ from uuid import UUID
 
 import httpx
 import pytest
+import requests
 from httpx_retries import retry_request
 
 from django_idempotency.client import keyed
 from django_idempotency.core.errors import MalformedKey
+from tests.support.recipes import run_recipe
 
 KEY = UUID("c4ca4238-a0b9-4382-8dcc-509a6f75849b")
 
@@ -18,6 +20,7 @@ KEY = UUID("c4ca4238-a0b9-4382-8dcc-509a6f75849b")
 def waits(monkeypatch):
     waits = []
     monkeypatch.setattr("time.sleep", waits.append)
+    monkeypatch.setattr("time.monotonic", lambda: sum(waits))
     return waits
 
 
@@ -60,3 +63,43 @@ def test_what_is_no_key_is_refused_before_it_is_sent():
         keyed(None)
     with pytest.raises(MalformedKey):
         keyed("")
+    with pytest.raises(MalformedKey, match="missing value"):
+        keyed(str(None))
+
+
+def assert_backs_off_for_two_minutes(waits):
+    assert sum(waits) == pytest.approx(120)
+    assert all(4 <= each <= 8 for each in waits[3:-1])
+    assert len(set(waits[3:-1])) > 1
+
+
+def test_httpx_backs_off_with_jitter_until_the_deadline(waits):
+    response, _ = send(*(httpx.Response(503, headers={"Retry-After": "1"}) for _ in range(50)), **keyed(KEY))
+    assert response.status_code == 503
+    assert_backs_off_for_two_minutes(waits)
+
+
+def test_the_recipe_for_requests_backs_off_with_jitter_until_the_deadline(waits):
+    recipe, outage = run_recipe("python-clients.md", "import requests\n"), requests.Response()
+    outage.status_code, outage.headers["Retry-After"] = 503, "1"
+    recipe.session.send = lambda *_, **__: outage
+    assert recipe.post("http://127.0.0.1/", {}, KEY) is outage
+    assert_backs_off_for_two_minutes(waits)
+
+
+def test_each_use_of_the_same_arguments_has_its_own_deadline(waits):
+    arguments = keyed(KEY, deadline=30)
+    for _ in range(2):
+        send(httpx.Response(429, headers={"Retry-After": "900"}), httpx.Response(429), **arguments)
+    assert waits == [30, 30]
+
+
+def test_the_key_joins_the_headers_of_the_caller():
+    arguments = keyed("k", headers={"X-Tenant": "7", "idempotency-key": "other"})
+    assert arguments["headers"] == {"X-Tenant": "7", "Idempotency-Key": "k"}
+
+
+def test_a_500_is_repeated_unless_it_is_a_problem_without_retry_after(waits):
+    final = httpx.Response(500, headers={"Content-Type": "application/problem+json"})
+    response, keys = send(httpx.Response(500), final, **keyed(KEY))
+    assert (response, len(keys)) == (final, 2)
