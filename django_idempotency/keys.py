@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -64,14 +65,18 @@ def from_header(name: str) -> KeyFinder:
 
 
 def from_body(field: str) -> KeyFinder:
-    """Find the key in a field of a JSON document or a form, such as ``id`` or ``event.id``."""
+    """Find the key in a field of a JSON document or a form, such as ``id``, ``event.id`` or ``events.0.id``."""
+    path = re.sub(r"\[(\d+)\]", r".\1", field).removeprefix(".").split(".")  # also events[0].id
 
     def find(request: Any) -> object:
         fields = _read_fields(request, field)
         if hasattr(fields, "getlist"):  # In a form, a dot is a part of the name.
             return fields.get(field)
-        for name in field.split("."):
-            fields = fields.get(name) if isinstance(fields, Mapping) else None
+        for name in path:
+            if isinstance(fields, list) and name.isdecimal():
+                fields = fields[int(name)] if int(name) < len(fields) else None
+            else:
+                fields = fields.get(name) if isinstance(fields, Mapping) else None
         return fields
 
     return KeyFinder(f"the field {field} of the body", find)

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Protocol, TypeAlias
 from urllib.parse import parse_qsl
@@ -72,6 +72,11 @@ class FingerprintRules:
                 raise ValueError(f"FingerprintRules: write {header!r} as clients send it, not as request.META has it.")
         object.__setattr__(self, "headers", tuple(sorted({header.lower() for header in self.headers})))
 
+    @property
+    def names_fields(self) -> bool:
+        """Whether a rule is about a field of the body."""
+        return bool(self.include) or any(not path.startswith("?") for path in self.exclude)
+
     @cached_property
     def _tree(self) -> _Tree:
         """The paths as nested names. A path ends at an empty branch. If two overlap, the shorter one wins."""
@@ -112,6 +117,10 @@ class FingerprintRules:
     def _below_field(self, name: str) -> _Tree | None:
         below = _below(self._tree, name)
         return _below(self._tree, _as_path(name)) if below is None else below
+
+
+class EventRules(FingerprintRules):
+    """The rules of a webhook, whose key names the event. They are applied to :meth:`Content.without_payload`."""
 
 
 def _as_path(name: str) -> str:
@@ -168,6 +177,7 @@ class JsonBody:
 
     raw: bytes
     media_type: MediaType = ()
+    unparsed: OpaqueBody | None = None  # of a large one; see Content.as_unparsed
 
 
 @dataclass(frozen=True, repr=False)
@@ -176,6 +186,7 @@ class FormBody:
 
     fields: tuple[tuple[str, str], ...]
     media_type: MediaType = ()
+    unparsed: OpaqueBody | None = None  # as in JsonBody
 
 
 @dataclass(frozen=True, repr=False)
@@ -238,6 +249,16 @@ class Content:
         body: object = self.body
         if not isinstance(body, Body):
             raise TypeError(f"The body must be one of the kinds in this module, not {type(body).__name__}.")
+
+    def as_unparsed(self) -> Iterator[Content]:
+        """Yield this content with the bytes of its body, if that is large. Format 2 recorded those under any rules."""
+        if isinstance(self.body, JsonBody | FormBody) and self.body.unparsed:
+            yield replace(self, body=self.body.unparsed)
+
+    def without_payload(self) -> Content:
+        """Return only who has sent this where. An argument of the view may be the parsed body, so none is kept."""
+        address = {name: value for name, value in self.url_kwargs.items() if name.startswith("the ")}
+        return replace(self, body=EmptyBody(), url_kwargs=address)
 
 
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:

@@ -23,7 +23,7 @@ from rest_framework.request import Request
 from ..claims.claim import find_current_claim
 from ..core.errors import IdempotencyError, MalformedKey
 from ..core.fingerprint import Content
-from ..core.keys import check_key
+from ..core.keys import check_sent_key
 from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
@@ -335,7 +335,7 @@ class _ViewSource(KeySource):
 
     def read_key(self) -> str | None:
         key = self.view.get_idempotency_key(self.request, self.policy)
-        return None if key is None else check_key(key)  # An override may return "" for each request without one.
+        return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
 
     def read_principal(self) -> str | None:
         return self.view.get_idempotency_scope(self.request, self.policy)

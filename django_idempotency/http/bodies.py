@@ -53,12 +53,13 @@ from ..core.fingerprint import (
     digest_stream,
     looks_like_json,
 )
+from ..core.nesting import MAX_DEPTH, is_too_deep
 from ..keys import FORM_ERRORS
 from .arguments import as_text
 
 _LARGEST_FORM = 1024 * 1024
-"""The size of the largest form that is parsed here. Of a larger one, the bytes are compared: the view parses it too,
-and twice would take too long."""
+"""The size of the largest form that is parsed here if no rule names a field. Of a larger one, the bytes are compared:
+the view parses it too, and twice would take too long."""
 
 _LARGEST_JSON = 256 * 1024
 """The same for JSON, whose numbers are compared exactly. That takes up to twenty times as long as the view's parser."""
@@ -327,22 +328,23 @@ def _is_parsed(request: Any) -> bool:
     return getattr(request, "_read_started", False) and _is_multipart(request) and hasattr(request, "_post")
 
 
-def read_body(request: HttpRequest) -> Body:
+def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
     """Return the body for the fingerprint. The view can read it as if nobody had.
 
-    :raises MalformedBody: a part of the body is missing, so different requests could look the same.
+    :param needs_fields: parse a large body too, up to Django's limit.
+    :raises MalformedBody: a part is missing, so different requests could look the same. Or it is nested too deep.
     :raises ImproperlyConfigured: something in front of the view has consumed the stream.
     """
     if getattr(request, "_body", None) is not None and _is_cut_off(request):
         raise MalformedBody(_BROKEN_OFF)
     if (raw := _find_raw(request)) is not None:
-        return _read_file(request, io.BytesIO(raw))
+        return _read_file(request, io.BytesIO(raw), needs_fields=needs_fields)
     keep_readable(request)
     stream: Any = getattr(request, "_stream", io.BytesIO())
     sent = request.META.get("wsgi.input")
     if not isinstance(stream, _UnreadBody) and not _is_file(stream) and isinstance(sent, _KeptBody):
         # A permission may have read through a wrapper, which cannot be rewound. So the bytes behind it are compared.
-        place, body = sent.tell(), _read_file(request, sent)
+        place, body = sent.tell(), _read_file(request, sent, needs_fields=needs_fields)
         sent.seek(place)
         return body
     is_parsed = _is_parsed(request)
@@ -353,7 +355,7 @@ def read_body(request: HttpRequest) -> Body:
             raise MalformedBody(_BROKEN_OFF)
     if file is None or not _is_file(file):
         return _read_parsed_form(request)
-    body = _read_file(request, file)
+    body = _read_file(request, file, needs_fields=needs_fields)
     request._read_started = is_parsed  # type: ignore[attr-defined]  # noqa: SLF001
     return body
 
@@ -426,7 +428,7 @@ def _is_json(content_type: str) -> bool:
     return content_type == "application/json" or content_type.endswith("+json")
 
 
-def _read_file(request: HttpRequest, file: Any) -> Body:
+def _read_file(request: HttpRequest, file: Any, *, needs_fields: bool) -> Body:
     file.seek(0)
     size = _measure(file)
     if not size and _has_unread_chunks(request):
@@ -440,8 +442,8 @@ def _read_file(request: HttpRequest, file: Any) -> Body:
             # Code in front has replaced the bytes, or has added fields. The view may read either, so both are compared.
             form = _read_parsed_form(request)
             body = replace(form, media_type=(*form.media_type, ("Content-Digest", digest_stream(file))))
-    elif 0 < size <= _LARGEST_FORM and "charset" not in dict(media_type):  # the parsers here assume UTF-8
-        body = _parse_small(request.content_type or "", file.read(), media_type)
+    elif size and "charset" not in dict(media_type):  # the parsers here assume UTF-8
+        body = _read_document(request, file, media_type, needs_fields=needs_fields)
     if body is None and not size:
         # Django decodes the query string with the charset of the body, even if there is no body.
         return EmptyBody(tuple(pair for pair in media_type if pair[0] in ("charset", *_CONTENT_HEADERS)))
@@ -455,12 +457,47 @@ def _has_unread_chunks(request: HttpRequest) -> bool:
     return is_chunked and "wsgi.input" in request.META and _read_length(request) is None
 
 
-def _parse_small(content_type: str, raw: bytes, media_type: MediaType) -> Body | None:
+def _read_document(request: HttpRequest, file: Any, media_type: MediaType, *, needs_fields: bool) -> Body | None:
+    """Return JSON or a URL-encoded form, unless it is too large to be parsed."""
+    content_type, size = request.content_type or "", _measure(file)
+    if _is_json(content_type):
+        _refuse_deep_json(file)
+    elif content_type != FORM:
+        return None
+    is_large = size > (_LARGEST_JSON if _is_json(content_type) else _LARGEST_FORM)
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    if is_large and not (needs_fields and (limit is None or size <= limit)):
+        return None
+    body = _parse_document(content_type, file.read(), media_type)
+    return replace(body, unparsed=OpaqueBody(digest_stream(file), media_type)) if body and is_large else body
+
+
+def _refuse_deep_json(file: Any) -> None:
+    """:raises MalformedBody: the parser of the view would fail with a 500, which invites retries."""
+    is_plain = re.match(rb"\s*[\[{][\s -~]", file.read(_CHUNK))  # not packed, encrypted or in UTF-16
+    file.seek(0)
+    is_refused = is_plain and is_too_deep(iter(partial(file.read, _CHUNK), b""))
+    file.seek(0)
+    if is_refused:
+        raise MalformedBody(f"its JSON is nested more than {MAX_DEPTH} levels deep; send a flatter document")
+
+
+@contextmanager
+def deep_body_refused(request: HttpRequest) -> Iterator[None]:
+    """:raises MalformedBody: the code inside has failed to parse a body that is nested too deep."""
+    try:
+        yield
+    except RecursionError:
+        read_body(request)
+        raise
+
+
+def _parse_document(content_type: str, raw: bytes, media_type: MediaType) -> JsonBody | FormBody | None:
     """Return a JSON document or a URL-encoded form. None if only its bytes can be compared."""
     if _is_json(content_type):
-        return JsonBody(raw, media_type) if len(raw) <= _LARGEST_JSON else None
+        return JsonBody(raw, media_type)
     # Django decodes unescaped bytes differently than the same bytes escaped. With white space, it may be any text.
-    if content_type != FORM or re.search(rb"[^!-~]", raw) or looks_like_json(raw):
+    if re.search(rb"[^!-~]", raw) or looks_like_json(raw):
         return None
     try:
         # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.
@@ -476,7 +513,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
     hashing = _HashingUploadHandler(request)
     limited: Any = _LimitedParts(request, stream)
     try:
-        # Latin-1 for the same reason as in _parse_small.
+        # Latin-1 for the same reason as in _parse_document.
         fields, _ = _MultiPartParser(request.META, limited, [hashing], "latin-1").parse()
     except (*FORM_ERRORS, TypeError):  # Python raises that for a parameter in parts that do not fit together.
         return None

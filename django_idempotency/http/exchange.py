@@ -39,7 +39,7 @@ from ..core.errors import (
     TransactionConflict,
     is_failure,
 )
-from ..core.fingerprint import Content, EmptyBody
+from ..core.fingerprint import Content, EmptyBody, EventRules
 from ..core.headers import RAISED
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -51,7 +51,8 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class, is_out_of_reach
-from .bodies import broken_body_refused, keep_place, lend_body, refuse_partial_form, stop_keeping
+from ..webhooks import WebhookScope
+from .bodies import broken_body_refused, deep_body_refused, keep_place, lend_body, refuse_partial_form, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -221,7 +222,7 @@ class Exchange:
 
     def _read_keyed(self, source: KeySource) -> KeyedRequest | None:
         # Each of the three steps can be code of the project, which may query the database or read the body.
-        with outage_reported(), broken_body_refused():
+        with outage_reported(), broken_body_refused(), deep_body_refused(self._request):
             if (key := source.read_key()) is None:
                 if source.policy.key is not None:
                     refuse_partial_form(self._request)  # The key may be in the part that is missing.
@@ -233,7 +234,19 @@ class Exchange:
             scope, content = build_scope(principal, source.endpoint), source.read_content()
         # The age comes last, because a slow upload makes the request older.
         age = age_on_arrival(self._request, key, source.policy)
-        return KeyedRequest(scope, key, content, age, origin=source.request)
+        request = KeyedRequest(scope, key, content, age, origin=source.request, equivalents=content.as_unparsed)
+        return self._as_delivery(request, source) if isinstance(source.policy.fingerprint, EventRules) else request
+
+    def _as_delivery(self, request: KeyedRequest, source: KeySource) -> KeyedRequest:
+        """Return the request of a webhook, whose key alone says which event it is."""
+        from ..compat.records.deliveries import contents_of_recipes, find_scope
+
+        whole, scope = request.content, source.policy.scope
+        request = replace(request, content=whole.without_payload(), equivalents=partial(contents_of_recipes, whole))
+        if not (isinstance(scope, WebhookScope) and scope.hook):
+            return request
+        with outage_reported(), lend_body(self._request, source.request):
+            return replace(request, scope=find_scope(request, scope.read_provider(source.request), source.policy))
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
         if threading.get_ident() != self._thread and policy.mode is not IdempotencyMode.PHASED:

@@ -22,7 +22,7 @@ from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
 from ..core.fingerprint import Content
 from ..core.first_sent import age_of, parse_first_sent, time_of_uuid7
-from ..core.keys import check_key
+from ..core.keys import check_sent_key
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
 from ..keys import from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
@@ -45,11 +45,11 @@ def read_key(request: HttpRequest, find: FindKey | None = None, seen: Any = None
     """
     try:
         if find is None:
-            key: str | None = _finder_of_header(current().HEADER).find(request)
-            return key
-        with lend_request(request, seen) if current().OBSERVE_ONLY else lend_body(request, seen):
-            found = find(request if seen is None else seen)
-        return None if found is None else check_key(found)
+            found = _finder_of_header(current().HEADER).find(request)
+        else:
+            with lend_request(request, seen) if current().OBSERVE_ONLY else lend_body(request, seen):
+                found = find(request if seen is None else seen)
+        return None if found is None else check_sent_key(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
 
@@ -114,7 +114,8 @@ def read_content(
     :param suffix: the format to skip in the path, such as ``.json``.
     :param version: the version to skip in the path.
     """
-    method, body = " ".join([request.method or "", *read_method_overrides(request)]), read_body(request)
+    method = " ".join([request.method or "", *read_method_overrides(request)])
+    body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
     with lend_body(request, request if seen is None else seen):  # A lazy authentication may parse the body only now.
         principal = find_user() or ""

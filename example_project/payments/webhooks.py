@@ -20,6 +20,7 @@ from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.http import require_POST
 
 from django_idempotency.http import idempotent_view
+from django_idempotency.webhooks import webhook_policy
 
 from . import services
 from .models import Account, currency_code
@@ -82,7 +83,7 @@ class DepositForm(forms.Form):
 @csrf_exempt
 @require_POST
 @signed_by_provider
-@idempotent_view(scope=by_provider)
+@idempotent_view(webhook_policy(by_provider))
 def deposit(request: HttpRequest, provider: str) -> HttpResponse:
     """A provider received money for an account."""
     form = DepositForm(_json_object(request.body))

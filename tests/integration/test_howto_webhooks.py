@@ -6,13 +6,18 @@ import hmac
 import json
 import time
 from base64 import b64encode
+from inspect import unwrap
 from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import Group
+from django.http import HttpResponse
 from django.urls import path
 
+from django_idempotency import FingerprintRules
+from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
+from tests.support.recipes import run_recipe
 from tests.support.walkthrough import REPOSITORY, blocks_of, section
 
 pytestmark = pytest.mark.django_db
@@ -51,15 +56,20 @@ def provider(request, settings, client):
     module = {"__name__": "shop.webhooks", "handle": lambda event: Group.objects.create(name=event["name"])}
     exec(recipe.text, module)
     view = module[f"{name.lower()}_event"]
-    settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("event/", view)]})
+
+    def route(view):
+        settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("event/", view)]})
+
+    route(view)
     sign, identify = PROVIDERS[name]
 
-    def deliver(event, *, headers=None, **fields):
+    def deliver(event, *, headers=None, hook=None, **fields):
         body = json.dumps({"id": event, "name": event, **fields}).encode()
         sent = identify(event) | (sign(body) if headers is None else headers)
+        sent |= {"X-GitHub-Hook-ID": hook} if hook else {}
         return client.post("/event/", body, content_type="application/json", headers=sent)
 
-    return SimpleNamespace(name=name, deliver=deliver)
+    return SimpleNamespace(name=name, deliver=deliver, view=view, route=route, module=module)
 
 
 def test_an_event_that_is_delivered_again_is_handled_once(provider):
@@ -86,3 +96,47 @@ def test_stripe_changes_what_it_says_of_the_delivery_and_its_signatures_grow_old
     assert provider.deliver("evt_1", pending_webhooks=1).headers["Idempotent-Replayed"] == "true"
     body = json.dumps({"id": "evt_1", "name": "evt_1"}).encode()
     assert provider.deliver("evt_1", headers=sign_for_stripe(body, int(time.time()) - 900)).status_code == 403
+
+
+def summarize(*responses):
+    return ["replay" if "Idempotent-Replayed" in each.headers else each.status_code for each in responses]
+
+
+def test_an_event_that_was_refused_is_handled_when_it_comes_again(provider):
+    statuses = iter([409, 200])
+    provider.module["HttpResponse"] = lambda: HttpResponse(status=next(statuses))
+    assert summarize(*(provider.deliver("evt_1") for _ in range(3))) == [409, 200, "replay"]
+    assert Group.objects.count() == 1
+
+
+def test_the_id_alone_decides_at_any_size_of_the_body(provider):
+    deliveries = (provider.deliver("evt_1", text="x" * size) for size in (300_000, 2_000_000, 1))
+    assert summarize(*deliveries) == [200, "replay", "replay"]
+
+
+@pytest.mark.parametrize("provider", ["GitHub"], indirect=True)
+def test_each_of_two_hooks_handles_one_delivery_id_once(provider):
+    deliveries = (provider.deliver("evt_1", hook=hook, name=hook) for hook in "1212")
+    assert summarize(*deliveries) == [200, 200, "replay", "replay"]
+
+
+@pytest.mark.parametrize("size", [1, 300_000])
+def test_a_delivery_that_the_recipe_of_format_2_has_recorded_is_replayed(provider, size):
+    rules = FingerprintRules(include=["id"] if provider.name == "Stripe" and size == 1 else [])  # Large ones had none.
+    key = provider.view.idempotency_policy.key
+    recipe = idempotent_view(key=key, scope=lambda request: provider.name.lower(), fingerprint=rules)
+    provider.route(recipe(unwrap(provider.view)))
+    first = provider.deliver("evt_1", hook="1", text="x" * size)
+    provider.route(provider.view)
+    assert summarize(first, provider.deliver("evt_1", hook="1", text="x" * size)) == [200, "replay"]
+    if provider.name == "GitHub":
+        assert summarize(provider.deliver("evt_1", hook="2", name="of another hook")) == [200]
+
+
+@pytest.mark.parametrize("provider", ["Shopify"], indirect=True)
+def test_an_event_in_two_batches_is_handled_once(provider):
+    recipe = run_recipe("webhooks.md", "def handle_once", handle=provider.module["handle"])
+    provider.module["handle"] = lambda batch: [recipe.handle_once(each["name"], each) for each in batch["events"]]
+    batches = (provider.deliver(ids, events=[{"name": each, "batch": ids} for each in ids]) for ids in ("ab", "bc"))
+    assert summarize(*batches) == [200, 200]
+    assert sorted(Group.objects.values_list("name", flat=True)) == ["a", "b", "c"]

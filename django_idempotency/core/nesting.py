@@ -1,0 +1,28 @@
+"""Measure how deep JSON is nested without parsing it: a parser would run out of stack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import accumulate
+
+MAX_DEPTH = 750
+"""Python allows 1000 calls inside each other by default, of which the server and the middleware need some."""
+
+_STEPS = {ord("["): 1, ord("{"): 1, ord("]"): -1, ord("}"): -1}
+_OTHER_BYTES = bytes(byte for byte in range(256) if byte not in b'[]{}"')
+
+
+def is_too_deep(chunks: Iterable[bytes]) -> bool:
+    """Return whether JSON in UTF-8 has more than :data:`MAX_DEPTH` levels."""
+    depth, is_in_string, open_escape = 0, False, b""
+    for chunk in chunks:
+        unescaped = (open_escape + chunk).replace(b"\\\\", b"").replace(b'\\"', b"")
+        open_escape = b"\\" if unescaped.endswith(b"\\") else b""
+        parts = unescaped.translate(None, _OTHER_BYTES).split(b'"')
+        brackets = b"".join(parts[is_in_string::2])  # Every other part is the inside of a string.
+        depths = list(accumulate(map(_STEPS.__getitem__, brackets), initial=depth))
+        if max(depths) > MAX_DEPTH:
+            return True
+        depth = depths[-1]
+        is_in_string ^= len(parts) % 2 == 0
+    return False

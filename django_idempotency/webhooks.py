@@ -1,0 +1,61 @@
+"""The policy for views that receive webhooks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, replace
+from datetime import timedelta
+from typing import Any
+
+from .core.fingerprint import EventRules
+from .core.outcome_rules import Decision, OutcomeRules
+from .core.policy import IdempotencyPolicy, PolicyError, build_policy, text
+
+__all__ = ["webhook_policy"]
+
+_RETENTION = timedelta(days=4)
+"""Stripe and GitHub deliver an event again for three days."""
+
+
+def webhook_policy(
+    provider: str | Callable[[Any], str | None], *, hook: Callable[[Any], object] | None = None, **fields: Any
+) -> IdempotencyPolicy:
+    """Return a policy under which the id of an event decides, whatever its body is, and only a success is recorded.
+
+    :param provider: the owner of the ids: a name such as ``"stripe"``, or ``callable(request)`` that returns one.
+    :param hook: ``callable(request)`` that tells subscriptions apart, if the provider sends one id to several.
+    :param fields: of :class:`IdempotencyPolicy`. ``key`` finds the id. The default ``retention`` is four days.
+    :raises PolicyError: an argument is wrong.
+    """
+    if not (hook is None or callable(hook)):
+        raise PolicyError(f"hook must be a callable, such as from_header({hook!r}).")
+    defaults = IdempotencyPolicy(
+        required=True,
+        scope=WebhookScope(provider if callable(provider) else text("provider", provider), hook),
+        outcomes=OutcomeRules(decide=_release_failure),
+        retention=_RETENTION,
+    )
+    policy = build_policy(defaults, fields)
+    return replace(policy, fingerprint=EventRules(**asdict(policy.fingerprint or EventRules())))
+
+
+@dataclass(frozen=True, repr=False)
+class WebhookScope:
+    """Returns the principal of a delivery: its provider, and its hook if it names one."""
+
+    provider: str | Callable[[Any], str | None]
+    hook: Callable[[Any], object] | None
+
+    def __call__(self, request: Any) -> str | None:
+        provider = self.read_provider(request)
+        hook = self.hook(request) if self.hook else None
+        # The provider comes last, where a name such as "shop:None" is noticed and refused.
+        return f"{hook}@{provider}" if provider and hook is not None else provider
+
+    def read_provider(self, request: Any) -> str | None:
+        return self.provider(request) if callable(self.provider) else self.provider
+
+
+def _release_failure(status: int, exception: BaseException | None) -> Decision | None:
+    # A provider cannot choose a new key, so a recorded refusal would lose the event.
+    return None if status < 300 and exception is None else Decision.RELEASE
