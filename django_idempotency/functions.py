@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -19,21 +18,29 @@ from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .claims.transactions import RequestTransactions
 from .conf import current
-from .core.arguments import build_reader, by_name, require_parameter, signature_of, task_of
-from .core.documents import as_document
+from .core.arguments import (
+    as_compared,
+    as_key,
+    build_reader,
+    by_name,
+    find_spellings,
+    require_parameter,
+    signature_of,
+    task_of,
+)
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
-from .core.keys import check_key
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
 from .core.states import IdempotencyMode, RecordedResponse
+from .core.values import as_stored
 from .failpoints import hit_failpoint
-from .operations.answers import Answer, as_response, pack_response, result_of
+from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
 from .storage.connecting import drop_lost_sessions
-from .storage.transactions import require_commit
+from .storage.transactions import require_commit, within_test_case
 
 __all__ = ["once"]
 
@@ -50,19 +57,19 @@ def once(
 ) -> Callable[[Callable[Arguments, Result]], Callable[Arguments, Result]]:
     """Let a function take effect once for each key. A repeated call returns the recorded result.
 
-    Put it directly above ``def`` or ``@operation(...)``, and below the decorator of a task. Arguments and result must
-    be JSON. If the function raises an exception, its writes are rolled back and the key is free.
+    Put it directly above ``def`` or ``@operation(...)``, and below the decorator of a task. If the function raises an
+    exception, its writes are rolled back and the key is free.
 
     :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
-        arguments by name. A key has 1 to 255 printable ASCII characters.
+        arguments by name. A key is any text that is not empty.
     :param name: identifies the function in records. The default is its dotted path, or the name of its operation. Under
         another name, each key runs again. If a function makes others, such as one for each country, each needs its own
         name.
     :param tenant: whom the key belongs to, if two tenants can have the same one: a template or a callable, as for
         ``key``.
     :param fields: of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes, body_codec,
-        using and fingerprint. The mode is LEASED, or ATOMIC to join an open transaction. An operation has its own
-        fields.
+        using and fingerprint. Without a mode, the function joins an open transaction (ATOMIC), and is LEASED
+        otherwise. An operation has its own fields.
     :raises PolicyError: an argument is wrong.
     :raises TypeError: what is decorated cannot be protected.
     """
@@ -82,16 +89,27 @@ def once(
         @wraps(function)
         def protected(*args: Any, **kwargs: Any) -> Any:
             bound = work.signature.bind(*args, **kwargs)
-            arguments = as_document(by_name(bound), "arguments", is_stored=False)
+            arguments = by_name(bound)
+            compared = as_compared(arguments)
             with outage_reported():
                 principal, own_key = read_tenant(arguments), read_key(arguments)
             if names_nobody(principal):
                 raise AnonymousScope
             task = _other_task(task_of(bound), protected, name_in_records)
-            endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, "RUN")
-            content = Content("RUN", principal, JsonBody(json.dumps(arguments).encode()))
-            request = KeyedRequest(build_scope(principal, endpoint), check_key(own_key), content)
-            return work.unpack(run_under_key(request, current().resolve(policy), lambda: work.act(bound)))
+            endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, RUN)
+            request = KeyedRequest(
+                build_scope(principal, endpoint),
+                as_key(own_key),
+                Content(RUN, principal, JsonBody(compared)),
+                equivalents=lambda: (
+                    Content(RUN, principal, JsonBody(as_compared(each)))
+                    for each in find_spellings(arguments, work.signature)
+                ),
+            )
+            resolved = current().resolve(policy)
+            if "mode" not in fields:
+                resolved = _join_caller(resolved, request.scope)
+            return work.unpack(run_under_key(request, resolved, lambda: work.act(bound)))
 
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
@@ -99,6 +117,15 @@ def once(
         return protected
 
     return protect
+
+
+def _join_caller(policy: ResolvedPolicy, scope: str) -> ResolvedPolicy:
+    """A lease must be committed before the work, which is impossible inside the transaction of a caller."""
+    if policy.mode is IdempotencyMode.LEASED:
+        connection = connections[database_for(policy, scope)]
+        if connection.in_atomic_block and not within_test_case(connection):
+            return replace(policy, mode=IdempotencyMode.ATOMIC)
+    return policy
 
 
 def _build_tenant_reader(tenant: object, signature: Signature) -> Callable[[Mapping[str, Any]], str]:
@@ -161,7 +188,7 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
     def act(bound: BoundArguments) -> Answer:
         result = function(*bound.args, **bound.kwargs)
         hit_failpoint("after_effect")
-        return Answer(200, as_document(result, f"the result of {path}", in_order=False))
+        return Answer(200, as_stored(result, f"the result of {path}", in_order=False))
 
     return _Work(path, signature_of(function), policy, act, result_of)
 
@@ -251,7 +278,7 @@ def _act_or_replay(claimed: Claim | Replay, policy: ResolvedPolicy, act: Callabl
         return _replay(claimed.response, policy)
 
     def record() -> RecordedResponse:
-        return pack_response(as_response(answer.status, answer.data), policy)
+        return pack_response(as_response(answer.status, answer.data, scope=claimed.row.scope), policy)
 
     try:
         answer = act()
@@ -267,4 +294,4 @@ def _replay(response: RecordedResponse, policy: ResolvedPolicy) -> Answer:
     body = policy.unpack(response).body
     if body is None:
         raise ResponseNotStored(response.status)
-    return Answer(response.status, json.loads(body) if body else None, replayed=True)
+    return Answer(response.status, read_body(body), replayed=True)

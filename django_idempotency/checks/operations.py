@@ -42,7 +42,7 @@ def operation_faults() -> Iterator[CheckMessage]:
                 f"Records of {each.name!r} are kept for {in_seconds(policy.retention)}, and the other system remembers "
                 f"its keys for {in_seconds(each.downstream_retention)}. If a client uses a key again in between, the "
                 "operation gets the first result of the other system, perhaps for another amount.",
-                "Raise the retention of the operation, and of its view, to downstream_retention.",
+                "Raise the retention of the operation to downstream_retention.",
                 each.name,
             )
         pause = each.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
@@ -53,7 +53,6 @@ def operation_faults() -> Iterator[CheckMessage]:
                 "after the lease (stale_after and a minute). That is more than half of the retention of "
                 f"{in_seconds(policy.retention)}. If another process finishes the operation meanwhile, and its record "
                 "expires before the retry, the operation runs again.",
-                f"Raise the retention of the operation, and of its view, to at least {in_seconds(2 * pause)}, or lower "
-                "stale_after.",
+                f"Raise the retention of the operation to at least {in_seconds(2 * pause)}, or lower stale_after.",
                 each.name,
             )

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from datetime import date, datetime, timezone
+from decimal import MAX_PREC, Context, Decimal
+from functools import partial
 from inspect import BoundArguments, Parameter, Signature, signature
+from itertools import chain, combinations, islice
 from string import Formatter
 from typing import Any
+from urllib.parse import quote
 
 from .documents import NotStorable, as_document
+from .keys import MAX_KEY_LENGTH, check_key, framed_digest
 from .policy import PolicyError
+from .values import Encoded, decode, encode
 
 _IMPLICIT = frozenset({"self", "cls"})
 
@@ -61,21 +69,91 @@ def build_reader(option: str, given: object, signature: Signature) -> Callable[[
     :param signature: the signature of the function.
     :raises PolicyError: the template does not fit the function.
     """
-    optional = [each for each in signature.parameters.values() if each.default is not each.empty]
-    defaults = {each.name: _read_default(each) for each in optional}
+    defaults = _defaults_of(signature)
     if callable(given):
-        return lambda arguments: given(**{**defaults, **arguments})
+        return lambda arguments: given(**_map_leaves({**defaults, **arguments}, _plain_if_json))
     if not isinstance(given, str):
         raise PolicyError(f"{option} must be a template such as 'invoice-{{order}}', or a callable, not {given!r}.")
     _validate_template(option, given, signature)
-    return lambda arguments: _Template().vformat(given, (), {**defaults, **arguments})
+    return lambda arguments: _Template().vformat(given, (), _map_leaves({**defaults, **arguments}, _plain_if_json))
 
 
-def _read_default(parameter: Parameter) -> Any:
-    """Return the default as the same value is read if it is passed. A marker for "not given" stays as it is."""
+def _defaults_of(signature: Signature) -> dict[str, Any]:
+    return {name: each.default for name, each in signature.parameters.items() if each.default is not each.empty}
+
+
+def _map_leaves(value: Any, change: Callable[[Any], Any]) -> Any:
+    if isinstance(value, dict):
+        return {_plain_if_json(name): _map_leaves(value[name], change) for name in sorted(value, key=_sort_name)}
+    return [_map_leaves(each, change) for each in value] if isinstance(value, list | tuple) else change(value)
+
+
+def _sort_name(name: object) -> str:
+    return name if isinstance(name, str) else repr(name)  # A default can have any keys.
+
+
+def _plain_if_json(value: object) -> Any:
+    """A choice and its value must give the same key. Other objects stay, so that a key can name their attributes."""
     with suppress(NotStorable):
-        return as_document(parameter.default, parameter.name)
-    return parameter.default
+        return as_document(value, "argument")
+    return value
+
+
+def as_key(identifier: object) -> str:
+    """Return the key for any identifier: itself if it is short ASCII, or else its beginning and its hash.
+
+    :raises MalformedKey: it is empty, or no identifier.
+    """
+    if isinstance(identifier, Decimal | date):
+        identifier = str(identifier)
+    if not isinstance(identifier, str) or not identifier.strip():
+        return check_key(identifier)
+    text = str(identifier)
+    if text.isascii() and text.isprintable() and len(text) <= MAX_KEY_LENGTH:
+        return text
+    quoted = quote(text, errors="surrogatepass")
+    return f"{quoted[:180]}#{framed_digest(quoted).hex()}"
+
+
+def as_compared(arguments: Mapping[str, Any]) -> bytes:
+    """Return the JSON by which calls are compared. A form has 1.5 and local time where a row has 1.50 and UTC.
+
+    :raises NotStorable: an argument has no conversion.
+    """
+    encoded = encode(arguments, "arguments", for_column=False)
+    if ambiguous := [each for each in encoded.types if each[1] in ("decimal", "datetime")]:
+        unified = _map_leaves(decode(Encoded(encoded.document, ambiguous)), _unify)
+        encoded = encode(unified, "arguments", for_column=False)
+    return json.dumps(encoded.document).encode()
+
+
+def _unify(value: object) -> object:
+    with suppress(ArithmeticError):  # such as datetime.max in another zone
+        if isinstance(value, Decimal):
+            return value.normalize(Context(prec=MAX_PREC))
+        if isinstance(value, datetime) and value.utcoffset() is not None:
+            return value.astimezone(timezone.utc)
+    return value
+
+
+_MOST_SPELLINGS = 1024  # all of them for ten defaults
+
+
+def find_spellings(arguments: Mapping[str, Any], signature: Signature) -> Iterator[dict[str, Any]]:
+    """Yield the arguments of the calls that differ only in which defaults they spell out.
+
+    Records have the arguments as they were passed, so that a function can get a new parameter with a default.
+    """
+    defaults = {}
+    for name, default in _defaults_of(signature).items():
+        with suppress(NotStorable):  # a marker for "not given"
+            if as_compared({name: arguments.get(name, default)}) == as_compared({name: default}):
+                defaults[name] = default
+    others = {name: value for name, value in arguments.items() if name not in defaults}
+    # Most callers spell out few of them, or nearly all.
+    sizes = sorted(range(len(defaults) + 1), key=lambda size: min(size, len(defaults) - size))
+    for spelled in islice(chain.from_iterable(combinations(defaults.items(), size) for size in sizes), _MOST_SPELLINGS):
+        yield others | dict(spelled)
 
 
 def _validate_template(option: str, template: str, signature: Signature) -> None:
@@ -111,12 +189,17 @@ class _Template(Formatter):
         found = super().get_field(field_name, args, kwargs)
         if found[0] is None or found[0] == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
-        if not isinstance(found[0], str | list | dict) and " at 0x" in str(found[0]):  # an address in memory
-            raise ValueError(
-                f"{{{field_name}}} is a method or a marker, so each retry would have another key. Pass a value, and "
-                "write an item of a dictionary as {order[id]}."
-            )
+        show = repr if isinstance(found[0], list | dict) else str
+        _map_leaves(found[0], partial(_refuse_address, field_name, show))
         return found
+
+
+def _refuse_address(field_name: str, show: Callable[[object], str], value: object) -> None:
+    if not isinstance(value, str) and " at 0x" in show(value):  # an address in memory
+        raise ValueError(
+            f"{{{field_name}}} is a method, a marker or an object without a text, so each retry would have another "
+            "key. Pass a value, and write an item of a dictionary as {order[id]}."
+        )
 
 
 def signature_of(function: Callable[..., Any]) -> Signature:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
@@ -15,32 +13,38 @@ from .wording import visible
 # Python writes larger floats with an exponent. PostgreSQL returns them without one, so they are read as integers.
 _WHOLE = 1e16
 # Python's own limit of recursion depends on the depth of the caller, and is far from this.
-_DEEPEST = 100
+DEEPEST = 100
 # In bits: about 4,000 digits. Python reads 4,300 at most (sys.int_info.default_max_str_digits).
 _WIDEST = 13_000
 
-_NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
+NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
 
 class NotStorable(LoggableError, TypeError):
-    """A value that JSON or PostgreSQL cannot store unchanged. The message names its path, and never the value."""
+    """A value that cannot be stored. The message names its path, and never the value."""
 
     def __init__(self, message: str) -> None:
         super().__init__(visible(message))  # A client may have chosen the names in the path.
 
 
-def as_document(value: object, path: str, *, in_order: bool = True, is_stored: bool = True) -> Any:
-    """Return a copy of ``value`` as it will be read from the database, so that a resumed run gets the same value.
+def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
+    """Return a copy of plain JSON as it will be read from the database. ``values`` has the codec for other types.
 
     Tuples become lists. A float of 10^16 or more becomes an int, and negative zero loses its sign, as in PostgreSQL.
-    Dates, decimals and models are refused: their text is up to the project.
 
     :param path: the name of the value in an error, such as ``parameters``.
-    :param in_order: sort members by name, because PostgreSQL does not keep their order.
-    :param is_stored: refuse text that PostgreSQL cannot store. Some clients cut an emoji in half.
     :raises NotStorable: the value has a part that is not JSON, or that PostgreSQL cannot store.
     """
-    return _Copying(sorted if in_order else list, is_stored).copy(value, path)
+    if not isinstance(value, dict | list | tuple):
+        return _copy_text(value, path) if isinstance(value, str) else copy_leaf(value, path)
+    require_room(room, path)
+    if not isinstance(value, dict):
+        return [as_document(member, f"{path}[{position}]", room - 1) for position, member in enumerate(value)]
+    check_names(value, path)
+    return {
+        _copy_text(name, f"a key of {path}"): as_document(value[name], f"{path}.{name[:40]}", room - 1)
+        for name in sorted(value)
+    }
 
 
 def sorted_by_name(document: Any) -> Any:
@@ -52,33 +56,23 @@ def sorted_by_name(document: Any) -> Any:
     return document
 
 
-@dataclass(frozen=True)
-class _Copying:
-    order: Callable[[Iterable[str]], Iterable[str]]
-    is_stored: bool
+def require_room(room: int, path: str) -> None:
+    if not room:
+        raise NotStorable(f"{path} is nested more than {DEEPEST} deep, or holds itself.")
 
-    def copy(self, value: object, path: str, room: int = _DEEPEST) -> Any:
-        if isinstance(value, dict | list | tuple) and not room:
-            raise NotStorable(f"{path} is nested more than {_DEEPEST} deep, or holds itself.")
-        if isinstance(value, dict):
-            if _hides_values(value):
-                raise NotStorable(f"{path} has several values for one name: pass dict(data.lists()) or data.dict().")
-            for name in value:
-                if not isinstance(name, str):
-                    raise NotStorable(f"{path} has a key that is a {type(name).__name__}: JSON has only strings.")
-            return {
-                # Shortened, because each member copies the path, and a client may have chosen the name.
-                self._copy_text(name, f"a key of {path}"): self.copy(value[name], f"{path}.{name[:40]}", room - 1)
-                for name in self.order(value)
-            }
-        if isinstance(value, list | tuple):
-            return [self.copy(member, f"{path}[{position}]", room - 1) for position, member in enumerate(value)]
-        return self._copy_text(value, path) if isinstance(value, str) else _copy_leaf(value, path)
 
-    def _copy_text(self, value: str, path: str) -> str:
-        if self.is_stored and _NOT_STORABLE.search(value):
-            raise NotStorable(f"{path} holds a NUL or a lone surrogate, which PostgreSQL cannot store.")
-        return str.__str__(value)
+def check_names(value: dict[Any, Any], path: str) -> None:
+    if _hides_values(value):
+        raise NotStorable(f"{path} has several values for one name: pass dict(data.lists()) or data.dict().")
+    for name in value:
+        if not isinstance(name, str):
+            raise NotStorable(f"{path} has a key that is a {type(name).__name__}: JSON has only strings.")
+
+
+def _copy_text(value: str, path: str) -> str:
+    if NOT_STORABLE.search(value):
+        raise NotStorable(f"{path} holds a NUL or a lone surrogate, which PostgreSQL cannot store.")
+    return str.__str__(value)
 
 
 def _hides_values(value: dict[Any, Any]) -> bool:
@@ -87,7 +81,7 @@ def _hides_values(value: dict[Any, Any]) -> bool:
     return any(isinstance(each, list) and len(each) > 1 for each in stored)
 
 
-def _copy_leaf(value: object, path: str) -> Any:
+def copy_leaf(value: object, path: str) -> Any:
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, int):

@@ -8,6 +8,10 @@ from enum import Enum
 from typing import Any
 
 from .documents import sorted_by_name
+from .values import Encoded, decode, encode
+
+RESULT_NOT_STORABLE = "not storable"
+"""In place of the result of a call that has answered, and is not done because its result could not be stored."""
 
 
 class StepKind(str, Enum):
@@ -48,11 +52,13 @@ class Progress:
     :param operation: the name of the operation, by which a sweeper finds its code.
     :param parameters: the arguments of the first call. A resumed run gets them too.
     :param steps: the steps in the order in which they were recorded first.
+    :param terms: how the view wants the answer to be kept, where that differs from the operation.
     """
 
     operation: str
     parameters: Mapping[str, Any] = field(repr=False)
     steps: tuple[Step, ...] = ()
+    terms: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def recovery_point(self) -> str | None:
@@ -95,15 +101,38 @@ class Progress:
         lost = (replace(step, done=False, result=None) if step.kind is StepKind.PHASE else step for step in later)
         return replace(self, steps=(*self.steps[:after], *lost))
 
+    # Only the next three methods know how parameters and results are stored.
+
     def parameters_document(self) -> Any:
-        return self.parameters
+        """Return an object as in format 2, or a list if there are types or terms."""
+        encoded = encode(self.parameters, "parameters")
+        if not (encoded.types or self.terms):
+            return encoded.document
+        return [{"parameters": encoded.document, "types": encoded.types, "terms": self.terms}]
 
     def steps_document(self) -> list[dict[str, Any]]:
-        return [vars(step) | {"kind": step.kind.value} for step in self.steps]
+        # A worker of format 2 cannot read a step with "types", so it runs nothing, not even a resolver.
+        is_extended = isinstance(self.parameters_document(), list)
+        documents = []
+        for step in self.steps:
+            encoded = encode(step.result, f"the result of {step.name!r}")
+            types = {"types": encoded.types} if encoded.types or is_extended else {}
+            documents.append(vars(step) | {"kind": step.kind.value, "result": encoded.document} | types)
+        return documents
 
     @classmethod
-    def from_documents(cls, operation: str, parameters: Mapping[str, Any], steps: list[dict[str, Any]]) -> Progress:
-        restored = (
-            Step(**{**step, "kind": StepKind(step["kind"]), "result": sorted_by_name(step["result"])}) for step in steps
-        )
-        return cls(operation, sorted_by_name(parameters), tuple(restored))
+    def from_documents(cls, operation: str, parameters: Any, steps: list[dict[str, Any]]) -> Progress:
+        def read_value(document: Any, types: list[Any] | None) -> Any:
+            return decode(Encoded(sorted_by_name(document), types or []))
+
+        def read_step(kind: str, result: Any, types: list[Any] | None = None, **others: Any) -> Step:
+            return Step(kind=StepKind(kind), result=read_value(result, types), **others)
+
+        (head,) = parameters if isinstance(parameters, list) else [{"parameters": parameters, "types": [], "terms": {}}]
+        restored = tuple(read_step(**step) for step in steps)
+        return cls(operation, read_value(head["parameters"], head["types"]), restored, head["terms"])
+
+
+def has_answered(step: Mapping[str, Any]) -> bool:
+    """Return whether the other system has answered a call, given as it is stored."""
+    return bool(step.get("done")) or step.get("result") == RESULT_NOT_STORABLE

@@ -9,9 +9,13 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
+from ..claims.packing import note_operation
+from ..core.documents import NotStorable
 from ..core.errors import LoggableError, NeedsReview, without_arguments
+from ..core.operations import Definition
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
+from ..core.values import Encoded, decode, encode
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""
@@ -36,18 +40,39 @@ def result_of(answer: Answer) -> Any:
     return answer.data
 
 
-def as_response(status: int, data: Any, headers: Sequence[tuple[str, str]] = ()) -> RecordedResponse:
-    """Return the response that has ``data`` as its body, in JSON."""
+RUN = "RUN"
+"""In the scope of a function, this stands where that of a view has the HTTP method."""
+
+_TYPED = b"typed:"
+"""Begins a body that has types. It is no JSON, so a worker of format 2 fails instead of returning text for a number."""
+
+
+def as_response(
+    status: int, data: Any, headers: Sequence[tuple[str, str]] = (), *, scope: str = ""
+) -> RecordedResponse:
+    """Return the response that has ``data`` as its body: in JSON, and with its types if a function has the scope."""
     if status in WITHOUT_CONTENT:
         return RecordedResponse(status, tuple(headers), b"")
-    body = json.dumps(data, separators=(",", ":")).encode()
+    encoded = encode(data, "the result", in_order=False, for_column=False)
+    if encoded.types and scope.endswith(f":{RUN}"):
+        return RecordedResponse(status, tuple(headers), _TYPED + json.dumps([encoded.document, encoded.types]).encode())
+    body = json.dumps(encoded.document, separators=(",", ":")).encode()
     return RecordedResponse(status, (("Content-Type", "application/json"), *headers), body)
 
 
-def pack_response(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
+def read_body(body: bytes) -> Any:
+    """Return the data that :func:`as_response` has got."""
+    if body.startswith(_TYPED):
+        return decode(Encoded(*json.loads(body.removeprefix(_TYPED))))
+    return json.loads(body) if body else None
+
+
+def pack_response(
+    response: RecordedResponse, policy: ResolvedPolicy, definition: Definition | None = None
+) -> RecordedResponse:
     """Return the response with its body as ``policy`` stores it."""
     try:
-        return policy.pack(response)
+        return note_operation(policy.pack(response), policy, definition)
     except Exception as error:  # noqa: BLE001 - that of the codec, raised again
         raise without_arguments(error) from None
 
@@ -58,7 +83,7 @@ class Declined(Exception):
     It is recorded, and each later run raises it again, so that the operation takes the same way. Catch it there, and
     finish with a refusal. Otherwise the key needs review.
 
-    :param result: the answer of the other system, as JSON.
+    :param result: the answer of the other system.
     """
 
     def __init__(self, result: Any = None) -> None:
@@ -87,3 +112,7 @@ class MayNotSendAgain(NeedsReview, RuntimeError):
 
 class OperationChanged(NeedsReview, RuntimeError):
     """The record of an operation does not fit the code that is deployed now. The key is held and needs review."""
+
+
+class ResultNotStorable(NeedsReview, NotStorable):
+    """Another system has acted, and a result cannot be stored. Each later run would end in the same way."""

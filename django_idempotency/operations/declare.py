@@ -24,6 +24,7 @@ from ..core.policy import (
 from ..core.states import IdempotencyMode
 from .answers import Answer, MisusedOperation
 from .run import run
+from .terms import agree
 
 
 class Operation:
@@ -48,7 +49,9 @@ class Operation:
                 f"The operation {self.definition.name!r} was called outside a view in PHASED mode. For a task or a "
                 "command, put @once(key=...) from django_idempotency.functions above @operation."
             )
-        self._check_policy(current().resolve(self.definition.policy), claim)
+        ours = current().resolve(self.definition.policy)
+        self._check_policy(ours, claim)
+        claim.policy = agree(claim.policy, ours)
         return run(claim, self.definition, parameters)
 
     def run(self, *, scope: str, key: str, parameters: dict[str, Any]) -> Answer:
@@ -58,25 +61,14 @@ class Operation:
         return run_operation(self, scope, key, parameters)
 
     def _check_policy(self, ours: ResolvedPolicy, claim: PhasedClaim) -> None:
-        """Compare the policy of the operation with that of its view.
-
-        The view decides which retries are answered, and a sweeper that finishes the operation knows only the operation.
-
-        :raises MisusedOperation: they differ.
-        """
-        if (ours.retention, ours.max_response_bytes) != (claim.policy.retention, claim.policy.max_response_bytes):
-            from ..compat.operations import adopt_terms
-
-            claim.policy = adopt_terms(claim.policy, ours)
-        name, view = self.definition.name, claim.policy
+        """:raises MisusedOperation: the key was claimed in another way than the operation declares."""
+        name = self.definition.name
         # The rules of the settings are for requests, and those of an operation for its parameters.
-        own_rules = ("fingerprint",) if self.definition.policy.fingerprint else ()
-        for field in ("retention", "max_response_bytes", "body_codec", *own_rules):
-            if getattr(view, field) != getattr(ours, field):
-                raise MisusedOperation(
-                    f"The operation {name!r} and its view have different values of {field}. Set the same on both, or "
-                    "in settings.IDEMPOTENCY."
-                )
+        if self.definition.policy.fingerprint and claim.policy.fingerprint != ours.fingerprint:
+            raise MisusedOperation(
+                f"The operation {name!r} and its view have different values of fingerprint. Set it on the view, which "
+                "compares a retry before the operation is known."
+            )
         kept = claim.store.alias
         if self.definition.policy.using is not None and (alias := database_for(ours, claim.row.scope)) != kept:
             raise MisusedOperation(

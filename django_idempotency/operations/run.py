@@ -7,14 +7,17 @@ from copy import deepcopy
 from typing import Any
 
 from ..claims.phased import PhasedClaim
+from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
-from ..core.documents import as_document
+from ..core.documents import NotStorable
 from ..core.errors import NeedsReview
 from ..core.operations import Definition
-from ..core.progress import Progress
-from .answers import Answer, Declined, MisusedOperation, OperationChanged
+from ..core.progress import Progress, StepKind
+from ..core.values import as_stored
+from .answers import Answer, Declined, MisusedOperation, OperationChanged, ResultNotStorable
 from .steps import Op
+from .terms import note_terms
 
 
 def run(
@@ -25,7 +28,7 @@ def run(
     :param parameters: of the first run. A later run gets those that are recorded.
     :param compensating: reverse the effect instead. Once a reversal has begun, every later run goes on with it.
     :raises OperationChanged: the record does not fit the code.
-    :raises NotStorable: the parameters are not JSON.
+    :raises NotStorable: the parameters cannot be stored.
     """
     if claim.sealed is not None:
         raise MisusedOperation(
@@ -34,7 +37,8 @@ def run(
     claim.has_run = True
     progress = claim.progress
     if progress is None:
-        progress = Progress(definition.name, as_document(dict(parameters), "parameters"))
+        terms = note_terms(claim.policy, current().resolve(definition.policy))
+        progress = Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
     elif progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
     compensating = compensating or progress.compensating
@@ -48,6 +52,11 @@ def run(
     try:
         with _lost_phases_refused(claim, definition):
             answer = function(op, **given)
+    except NotStorable as error:
+        has_called = claim.progress is not None and any(step.kind is StepKind.CALL for step in claim.progress.steps)
+        if has_called and claim.sealed is None and not isinstance(error, NeedsReview):
+            raise ResultNotStorable(str(error)) from error
+        raise
     except TypeError as error:
         # Not before the call: a decorator may take or add an argument, which the signature does not show.
         if is_resumed and (misfit := find_misfit(function, op, **given)):

@@ -21,13 +21,14 @@ from ..claims.phased import LostConnection, PhasedClaim, UnansweredCall, Unconfi
 from ..claims.transactions import isolate_hooks, run_dropped_hooks
 from ..core.contexts import contextmanager
 from ..core.derivation import derive_key
-from ..core.documents import NotStorable, as_document
+from ..core.documents import NotStorable
 from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import is_header_name, may_be_replayed
 from ..core.operations import Definition, may_send_again, overdue
-from ..core.progress import Progress, Step, StepKind
+from ..core.progress import RESULT_NOT_STORABLE, Progress, Step, StepKind
 from ..core.states import Record, State
+from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..storage.errors import is_out_of_reach
 from ..storage.transactions import (
@@ -45,8 +46,10 @@ from .answers import (
     MayNotSendAgain,
     MisusedOperation,
     OperationChanged,
+    ResultNotStorable,
     as_response,
     pack_response,
+    read_body,
 )
 
 logger = logging.getLogger("django_idempotency")
@@ -89,7 +92,7 @@ class Op:
         """Run ``fn`` in a transaction that commits together with its result.
 
         :returns: the result as it is stored. Later runs return it without calling ``fn``.
-        :raises NotStorable: the result is not JSON. Nothing is committed.
+        :raises NotStorable: the result cannot be stored. Nothing is committed.
         :raises LeaseLost: another attempt owns the key, or the database has lost a phase. Nothing is committed.
         """
         return self._end(self._begin(name, StepKind.PHASE) or self._commit_phase(name, fn))
@@ -97,7 +100,7 @@ class Op:
     def _commit_phase(self, name: str, fn: Callable[[], Any]) -> Step:
         hit_failpoint("before_phase", name)
         with self._committing(f"the phase {name!r}", lambda record: record.progress and record.progress.step(name)):
-            result = as_document(self._run_in_transaction(fn), f"the result of the phase {name!r}")
+            result = as_stored(self._run_in_transaction(fn), f"the result of the phase {name!r}")
             step = Step(name, StepKind.PHASE, done=True, result=result, compensating=self._compensating)
             progress = self._write(step)
             hit_failpoint("before_phase_commit", name)
@@ -144,11 +147,11 @@ class Op:
             raise OutcomeUnknown from self._claim.doubt
         hit_failpoint("after_call", name)
         try:
-            result = as_document(result, f"the result of the call {name!r}")
+            result = as_stored(result, f"the result of the call {name!r}")
         except NotStorable as error:
-            # The call took effect, and its result is lost.
-            self._claim.doubt = error
-            raise
+            refusal = self._claim.doubt = self._insist_on(ResultNotStorable(str(error)))
+            self._set_progress(self._write(replace(step, result=RESULT_NOT_STORABLE)))
+            raise refusal from error
         answered = replace(step, done=True, declined=declined, result=result)
         self._set_progress(self._write(answered))
         self._claim.doubt = None
@@ -175,7 +178,7 @@ class Op:
         step = started or Step(name, StepKind.CALL, key=self.derived_key(name), started_at=now)
         # A reversal begins with its first step, even if that call was sent before.
         compensating = step.compensating or self._compensating
-        step = replace(step, sends=step.sends + 1, compensating=compensating)
+        step = replace(step, result=None, sends=step.sends + 1, compensating=compensating)
         hit_failpoint("before_call_started", name)
         before = self._progress
         self._set_progress(self._write(step))
@@ -187,7 +190,7 @@ class Op:
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
         """Run ``fn`` in the last transaction, and seal the key with its result.
 
-        :param fn: returns the body as JSON. The client gets it now and on each retry.
+        :param fn: returns the body. The client gets it as JSON, now and on each retry.
         :param status: of the response, for example 402 if the payment was declined.
         :param headers: of the response, in pairs such as ``("Location", "/charges/7/")``. Each retry gets them too.
         """
@@ -198,13 +201,14 @@ class Op:
             )
         _check_headers(headers)
         with self._committing("op.finish", lambda record: record.state is State.SEALED):
-            answer = Answer(status, as_document(self._run_in_transaction(fn), "the result of finish", in_order=False))
-            sent = as_response(status, answer.data, headers)
-            self._claim.seal(pack_response(sent, self._claim.policy), durable=self._durable)
+            data = as_stored(self._run_in_transaction(fn), "the result of finish", in_order=False)
+            sent = as_response(status, data, headers, scope=self._claim.row.scope)
+            answer = Answer(status, read_body(sent.body or b""))
+            self._claim.seal(pack_response(sent, self._claim.policy, self._definition), durable=self._durable)
         self._claim.sealed = sent
         self._claim.log_sealed(sent)
         hit_failpoint("after_commit")
-        return answer if sent.body else replace(answer, data=None)
+        return answer
 
     def _begin(self, name: str, kind: StepKind) -> Step | None:
         """Return what is recorded of a step. :raises OperationChanged: the record does not fit the code."""

@@ -23,7 +23,7 @@ from ..core.states import ClaimVersion, IdempotencyMode, Record, State
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
 from ..storage.transactions import mark_beginning, require_commit, within_test_case
-from .sweeping import SweptClaim, build_claim, load_operations, report_record, sweep_claim
+from .sweeping import SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
 
 logger = logging.getLogger("django_idempotency")
 
@@ -98,7 +98,7 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
     with _deciding(store, seen, note):
         record = _take_over(store, seen)
         claim = build_claim(store, record)
-        claim.seal(pack_response(as_response(status, document), claim.policy), durable=durable)
+        claim.seal(pack_response(as_response(status, document), claim.policy, definition_of(record)), durable=durable)
     logger.warning("%s is resolved by a person, with %d.", seen.id, status)
     report_record(RequestOutcome.RESOLVED, store, record)
 

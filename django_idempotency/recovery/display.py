@@ -14,7 +14,7 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
-from ..core.progress import StepKind
+from ..core.progress import StepKind, has_answered
 from ..core.scope import endpoint_of
 from ..core.states import State
 from ..models import IdempotencyKey
@@ -48,7 +48,7 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
         if step.get("declined"):
             outcome = pgettext("idempotency", "declined")
         else:
-            outcome = pgettext("idempotency", "answered") if step.get("done") else _("no answer")
+            outcome = pgettext("idempotency", "answered") if has_answered(step) else _("no answer")
         parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]
         if sends := step.get("sends"):
             parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)

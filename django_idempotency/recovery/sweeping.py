@@ -26,7 +26,7 @@ from ..claims.claim import current_claim
 from ..claims.phased import PhasedClaim, describe
 from ..claims.transactions import RequestTransactions, refuse_outer_block
 from ..conf import current
-from ..core.documents import as_document
+from ..core.documents import NotStorable
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.operations import Definition, DidNotHappen, Happened, Unknown, registry, time_until_overdue
 from ..core.policy import IdempotencyPolicy
@@ -34,16 +34,19 @@ from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record
+from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..monitoring import history
-from ..operations.answers import MisusedOperation
+from ..operations.answers import MisusedOperation, ResultNotStorable
 from ..operations.run import run
+from ..operations.terms import restore_terms
 from ..signals import report
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import drop_if_broken, repeat_if_broken
 from ..storage.errors import error_class
 from ..storage.transactions import not_left_open, time_limit, within_test_case
+from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")
 
@@ -175,7 +178,7 @@ def _record_history(alias: str) -> None:
 
 def sweep_claim(store: Store, record: Record) -> SweptClaim:
     """Find out what became of a claim that this process has taken over."""
-    claim, definition = build_claim(store, record), _definition_of(record)
+    claim, definition = build_claim(store, record), definition_of(record)
     reason = ""
     try:
         _expect_to_be_killed(store, claim, record, definition)
@@ -255,6 +258,10 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
             f"no operation {record.progress.operation!r} is declared in this process; "
             "put it into a module named 'operations' of an installed app, which every sweeper imports"
         )
+    if "body_codec" in record.progress.terms and claim.policy.body_codec is None:
+        raise _UnknownOperation(
+            f"the body_codec of {endpoint_of(record.scope)} is not found in ROOT_URLCONF; set it on the operation"
+        )
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
     claim.leftovers.watch([connections[claim.store.alias]])
     try:
@@ -296,7 +303,10 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
         return definition.void is not None
     if not isinstance(resolution, Happened):
         raise MisusedOperation(f"The resolver of {definition.name!r} must return Happened, DidNotHappen or Unknown.")
-    result = as_document(resolution.result, f"the resolver's result for {open_call.name!r}")
+    try:
+        result = as_stored(resolution.result, f"the resolver's result for {open_call.name!r}")
+    except NotStorable as error:
+        raise ResultNotStorable(str(error)) from error
     found = progress.with_step(replace(open_call, done=True, declined=resolution.declined, result=result))
     durable = not within_test_case(connections[claim.store.alias])
     claim.advance(found, stale_after=definition.stale_after.total_seconds(), durable=durable)
@@ -304,7 +314,7 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
     return False
 
 
-def _definition_of(record: Record) -> Definition | None:
+def definition_of(record: Record) -> Definition | None:
     if record.progress is None:
         return None
     if record.progress.operation not in load_operations():
@@ -333,11 +343,15 @@ def _load_views() -> None:
 
 
 def build_claim(store: Store, record: Record) -> PhasedClaim:
-    """Return a claim that this process has taken over, with the policy of its operation."""
-    definition = _definition_of(record)
+    """Return a claim that this process has taken over, with the terms of its operation and its view."""
+    definition = definition_of(record)
     # Without an operation, nobody knows the policy here. The record must not expire before that of the view would.
     unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)
     policy = current().resolve(definition.policy if definition else unknown)
+    if record.progress and (terms := record.progress.terms):
+        own_codec = definition.policy.body_codec if definition else None
+        codec = (find_view_codec(record.scope) or own_codec) if "body_codec" in terms else None
+        policy = restore_terms(policy, terms, codec)
     row = ClaimRow(
         id=record.id,
         scope=record.scope,

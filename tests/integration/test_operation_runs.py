@@ -8,7 +8,7 @@ import re
 import threading
 from contextlib import suppress
 from contextvars import copy_context
-from datetime import date, timedelta
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -41,6 +41,8 @@ from django_idempotency.operations import (
     OperationChanged,
 )
 from django_idempotency.recovery import decisions
+from django_idempotency.recovery.decisions import sweep_by_person
+from django_idempotency.recovery.display import describe_steps
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
 from tests.support.backends import on_both_stores
@@ -512,40 +514,40 @@ def test_a_call_on_a_connection_without_autocommit_is_refused(workshop, rival):
     assert workshop.sent == []
 
 
-# --- what is not JSON ---
+# --- what cannot be stored ---
 
 
-def test_parameters_that_are_not_json_are_refused_before_anything_begins(workshop, pay):
-    with pytest.raises(NotStorable, match=r"^arguments\.amount\.placed\[0\] is a date"):
-        workshop.run(pay, amount={"placed": [date(2026, 12, 1)]})
+def test_parameters_that_cannot_be_stored_are_refused_before_anything_begins(workshop, pay):
+    with pytest.raises(NotStorable, match=r"^arguments\.amount\.placed\[0\] is a set"):
+        workshop.run(pay, amount={"placed": [{1}]})
     assert not IdempotencyKey.objects.using(workshop.alias).filter(state="in_flight").exists()
 
 
 @pytest.mark.full
-def test_a_phase_whose_result_is_not_json_is_undone(workshop):
+def test_a_phase_whose_result_cannot_be_stored_is_undone(workshop):
     called = workshop.declare(
-        lambda op: op.phase("reserve", lambda: (workshop.effect("reserved"), {"at": date(2026, 12, 1)})[1]),
+        lambda op: op.phase("reserve", lambda: (workshop.effect("reserved"), {"at": {1}})[1]),
         name="tests.dates",
     )
-    with pytest.raises(NotStorable, match=r"^the result of the phase 'reserve'\.at is a date"):
+    with pytest.raises(NotStorable, match=r"^the result of the phase 'reserve'\.at is a set"):
         workshop.run(called)
     assert workshop.effects == []
     assert workshop.record(called) is None
 
 
-def test_a_call_whose_result_is_not_json_has_happened_and_is_held(workshop):
+def test_a_call_whose_result_cannot_be_stored_has_happened_and_is_held(workshop):
     def ask(op):
         try:
-            return op.call("send", workshop.send("send", {"id": 1, "at": [date(2026, 12, 1)]}))
+            return op.call("send", workshop.send("send", {"id": 1, "at": [{1}]}))
         except NotStorable:
             return op.finish(lambda: "never mind", status=409)
 
     called = workshop.declare(ask, downstream_takes_keys=True)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
-    assert held_because(workshop) == (
-        "the result of the call 'send'.at[0] is a date, which is not JSON: convert it, to a str for example."
-    )
+    assert held_because(workshop).startswith("the result of the call 'send'.at[0] is a set, which cannot be stored")
+    assert workshop.record(called).needs_review
+    assert next(describe_steps(workshop.row())).startswith("send: answered, sent 1 time")
     assert workshop.record(called).progress.open_call.name == "send"
 
     def corrected(op):
@@ -554,21 +556,23 @@ def test_a_call_whose_result_is_not_json_has_happened_and_is_held(workshop):
 
     corrected = workshop.redeclare(called, corrected, downstream_takes_keys=True)
     workshop.lapse()
+    row = workshop.row()
+    sweep_by_person(workshop.alias, ClaimVersion(row.pk, row.owner_token, row.lease_expires_at), lambda: None)
     assert workshop.run(corrected).data == {"id": 1}
     assert len(set(workshop.sent)) == 1
 
 
 @pytest.mark.full
-def test_an_answer_that_is_not_json_undoes_the_end(workshop):
+def test_an_answer_that_cannot_be_stored_undoes_the_end(workshop):
     def ending(op):
         op.phase("first", lambda: workshop.effect("first"))
-        return op.finish(lambda: (workshop.effect("last"), {"at": date(2026, 12, 1)}))
+        return op.finish(lambda: (workshop.effect("last"), {"at": {1}}))
 
     called = workshop.declare(ending)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     assert workshop.effects == ["first"]
-    assert held_because(workshop).startswith("the result of finish[1].at is a date")
+    assert held_because(workshop).startswith("the result of finish[1].at is a set")
 
 
 # --- names ---

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import date
 from typing import NamedTuple
 from unittest.mock import Mock
 
@@ -243,13 +242,12 @@ def test_the_rules_of_the_settings_are_for_requests(settings):
 @pytest.mark.parametrize(
     ("order", "error", "said"),
     [
-        ("k" * 256, MalformedKey, "too long; a key has 1 to 255"),
-        ("ключ", MalformedKey, "outside printable ASCII"),
+        (" ", MalformedKey, "is empty"),
         ("", ValueError, "is empty"),
         (None, ValueError, "is empty"),
-        (date(2026, 12, 1), NotStorable, "arguments.order is a date, which is not JSON: convert it"),
+        ({7}, NotStorable, "arguments.order is a set, which cannot be stored: convert it"),
     ],
-    ids=["long", "not ASCII", "empty", "None", "not JSON"],
+    ids=["blank", "empty", "None", "not storable"],
 )
 def test_a_call_without_a_proper_key_does_nothing(order, error, said):
     with pytest.raises(error, match=said):
@@ -267,8 +265,8 @@ def test_a_message_may_have_text_that_no_database_stores():
         handle(other)
 
 
-def test_a_result_that_is_not_json_is_undone():
-    with pytest.raises(NotStorable, match=r"the result of .* is a Transfer, which is not JSON: convert it"):
+def test_a_result_that_cannot_be_stored_is_undone():
+    with pytest.raises(NotStorable, match=r"the result of .* is a Transfer, which cannot be stored: convert it"):
         declare(lambda order: effect(), "functions.result")(7)
     assert (rows(), records()) == (0, 0)
 

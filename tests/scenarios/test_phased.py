@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import itertools
+from base64 import b32decode, b32encode, b64decode, b64encode
 from datetime import date, timedelta
+from decimal import Decimal
 from functools import wraps
 from unittest.mock import patch
 
@@ -635,26 +637,49 @@ def test_an_operation_with_a_key_of_its_own_runs_beside(site, pay, outside):
     assert records("sealed") == 2
 
 
-TERMS = {
-    "body_codec": BodyCodec(pack=bytes, unpack=bytes),
-    "fingerprint": FingerprintRules(headers=["X-Account"]),
-}
-
-
-@pytest.mark.parametrize("name", TERMS)
-def test_terms_of_an_operation_that_its_view_does_not_know_are_refused(site, outside, name):
-    """A retry would be answered with another body, or for another request, than the operation says."""
-    put_up(site, viewset, three_lines(payment(outside, **{name: TERMS[name]})))
-    with pytest.raises(MisusedOperation, match=f"different values of {name}"):
+def test_fingerprint_rules_of_an_operation_that_its_view_does_not_know_are_refused(site, outside):
+    put_up(site, viewset, three_lines(payment(outside, fingerprint=FingerprintRules(headers=["X-Account"]))))
+    with pytest.raises(MisusedOperation, match="different values of fingerprint"):
         raise site.send().exc_info[1]
     assert (records(), outside.keys) == (0, [])
 
 
-def test_terms_of_a_view_that_a_sweeper_would_not_know_are_refused(site, pay, outside):
-    put_up(site, viewset, three_lines(pay), retention=timedelta(days=3))
-    with pytest.raises(MisusedOperation, match="different values of retention"):
-        raise site.send().exc_info[1]
-    assert (records(), outside.keys) == (0, [])
+TERMS = {"body_codec": BodyCodec(pack=b64encode, unpack=b64decode), "retention": timedelta(days=3)}
+OTHER_TERMS = {"body_codec": BodyCodec(pack=b32encode, unpack=b32decode), "retention": timedelta(days=2)}
+
+
+@pytest.mark.parametrize("way", [viewset, function])
+@pytest.mark.parametrize("is_swept", [False, True])
+@pytest.mark.parametrize(("of_view", "of_operation"), [(TERMS, {}), ({}, TERMS), (TERMS, OTHER_TERMS)])
+def test_one_declaration_of_codec_and_retention_is_enough(site, outside, way, is_swept, of_view, of_operation):
+    outside.answers = [TimeoutError()] if is_swept else []
+    put_up(site, way, three_lines(payment(outside, **of_operation)), **of_view)
+    assert site.send().status_code == (503 if is_swept else 201)
+    if is_swept:
+        lapse()
+        assert [swept.reason for swept in sweeping.sweep("default", limit=5)] == [""]
+    replay, record = site.send(), IdempotencyKey.objects.get()
+    assert (replay.json()["amount"], replay.content) == ("1.10", b64decode(record.response_body))
+    assert round((record.expires_at - timezone.now()) / timedelta(days=1)) == 3
+
+
+def test_a_sweeper_that_cannot_find_the_codec_of_the_view_sends_and_stores_nothing(site, pay, outside, settings):
+    outside.answers = [TimeoutError()]
+    put_up(site, viewset, three_lines(pay), **TERMS)
+    site.send()
+    lapse()
+    settings.ROOT_URLCONF = None
+    (swept,) = sweeping.sweep("default", limit=5)
+    assert "set it on the operation" in swept.reason
+    assert (swept.outcome, records("sealed"), len(outside.keys)) == (SweepOutcome.POSTPONED, 0, 1)
+
+
+def test_a_client_gets_decimals_of_an_operation_as_text(site, pay, outside):
+    outside.answers = [{"fee": Decimal("0.30")}]
+    put_up(site, viewset, lambda call: Reply(201, pay(amount=Decimal("1.10")).data))
+    first = site.send()
+    assert (first.status_code, first.json()["charge"], first.json()["amount"]) == (201, {"fee": "0.30"}, "1.10")
+    assert site.send().content == first.content
 
 
 def test_an_operation_for_another_database_than_the_views_is_refused(site, outside, other):

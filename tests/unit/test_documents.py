@@ -134,10 +134,6 @@ def test_members_are_sorted_so_that_a_resumed_run_meets_them_in_the_same_order()
     assert json.dumps(sorted_by_name(value)) == json.dumps(as_document(value, "it"))
 
 
-def test_an_answer_keeps_the_order_that_it_was_written_in():
-    assert list(as_document({"id": 7, "amount": 1}, "it", in_order=False)) == ["id", "amount"]
-
-
 @given(st.floats(allow_nan=False, allow_infinity=False))
 def test_no_float_is_changed_by_more_than_its_form(value):
     assert float(as_document(value, "it")) == value

@@ -1,0 +1,50 @@
+"""How the answer of an operation is kept. Its view may declare that, or the operation itself."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from ..conf import current
+from ..core.policy import BodyCodec, IdempotencyPolicy, ResolvedPolicy
+
+_TERMS = ("retention", "max_response_bytes", "body_codec")
+
+
+def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
+    """Return the policy of the view, with the terms of the operation wherever the view has those of the settings."""
+    usual = current().resolve(IdempotencyPolicy())
+    adopted = {name: getattr(operation, name) for name in _TERMS if getattr(view, name) == getattr(usual, name)}
+    # With refuse_late, the view would take a retry for timely whose record is gone, and run it again.
+    if operation.retention != usual.retention and (view.refuse_late or "retention" not in adopted):
+        adopted["retention"] = max(view.retention, operation.retention)
+    if usual.max_response_bytes not in (view.max_response_bytes, operation.max_response_bytes):
+        adopted["max_response_bytes"] = min(view.max_response_bytes, operation.max_response_bytes)
+    return replace(view, **adopted)
+
+
+def note_terms(agreed: ResolvedPolicy, operation: ResolvedPolicy) -> dict[str, Any]:
+    """Return, as JSON, what a sweeper would not learn from the operation."""
+    notes = {
+        "retention": agreed.retention.total_seconds(),
+        "max_response_bytes": agreed.max_response_bytes,
+        "body_codec": "view",
+    }
+    return {name: notes[name] for name in _TERMS if getattr(agreed, name) != getattr(operation, name)}
+
+
+def restore_terms(operation: ResolvedPolicy, noted: Mapping[str, Any], codec: BodyCodec | None) -> ResolvedPolicy:
+    """Return the policy of the operation with what :func:`note_terms` has returned.
+
+    :param codec: that of the view. If it is needed and unknown, no body is stored, because it may be a secret.
+    """
+    terms = dict(noted)
+    if "retention" in terms:
+        terms["retention"] = min(timedelta(seconds=terms["retention"]), current().MAX_RETENTION)
+    if "body_codec" in terms:
+        terms["body_codec"] = codec
+        if codec is None:
+            terms["max_response_bytes"] = 0
+    return replace(operation, **terms)

@@ -1,0 +1,18 @@
+"""Find the codec of the view that has begun an operation. A record cannot hold code."""
+
+from __future__ import annotations
+
+from urllib.parse import unquote
+
+from ..core.policy import BodyCodec
+from ..core.scope import endpoint_of
+
+
+def find_view_codec(scope: str) -> BodyCodec | None:
+    """Return the codec that the view of this scope declares in ROOT_URLCONF, if there is exactly one."""
+    from ..checks.terms import protections_of, views_in_use  # The checks import the sweeper.
+
+    name, _, method = unquote(endpoint_of(scope)).rpartition(":")
+    views = [each for each in protections_of(views_in_use()) if (name, method) in each.endpoints]
+    codecs: list[BodyCodec | None] = [getattr(each.policy, "body_codec", None) for each in views]
+    return codecs[0] if codecs and all(each == codecs[0] for each in codecs) else None
