@@ -50,13 +50,8 @@ def run(
     given = deepcopy(dict(progress.parameters))
     is_resumed = claim.progress is not None
     try:
-        with _lost_phases_refused(claim, definition):
+        with _lost_phases_refused(claim, definition), _unstorable_reviewed(claim):
             answer = function(op, **given)
-    except NotStorable as error:
-        has_called = claim.progress is not None and any(step.kind is StepKind.CALL for step in claim.progress.steps)
-        if has_called and claim.sealed is None and not isinstance(error, NeedsReview):
-            raise ResultNotStorable(str(error)) from error
-        raise
     except TypeError as error:
         # Not before the call: a decorator may take or add an argument, which the signature does not show.
         if is_resumed and (misfit := find_misfit(function, op, **given)):
@@ -88,4 +83,16 @@ def _lost_phases_refused(claim: PhasedClaim, definition: Definition) -> Iterator
     except Exception as error:  # not only LeaseLost, which the operation may have caught
         claim.record_lost_phases(error, stale_after=definition.stale_after.total_seconds())
         refuse()
+        raise
+
+
+@contextmanager
+def _unstorable_reviewed(claim: PhasedClaim) -> Iterator[None]:
+    """:raises ResultNotStorable: the result of a step that follows a call cannot be stored."""
+    try:
+        yield
+    except NotStorable as error:
+        has_called = claim.progress is not None and any(step.kind is StepKind.CALL for step in claim.progress.steps)
+        if has_called and claim.sealed is None and not isinstance(error, NeedsReview):
+            raise ResultNotStorable(str(error)) from error
         raise

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
 from typing import NamedTuple
 from unittest.mock import Mock
+from uuid import UUID
 
 import pytest
 from celery.exceptions import SoftTimeLimitExceeded
@@ -61,6 +64,46 @@ def test_a_repetition_gets_the_recorded_result(invoice):
     assert invoice(amount=5, order=7) == first
     assert (invoices.written(7), first["amount"]) == (1, 5)
     assert invoice(8, amount=5) != first
+
+
+@pytest.mark.parametrize("order", [UUID(int=7), Decimal("1.10"), date(2026, 12, 1)], ids=str)
+def test_a_typed_argument_is_a_key_and_comes_back_as_a_result(order):
+    echo = declare(lambda order: effect() and order, "functions.typed")
+    assert (repr([echo(order), echo(order)]), rows()) == (repr([order, order]), 1)
+
+
+def test_equal_amounts_and_instants_are_the_same_arguments():
+    pay = declare(lambda order, amount, at: effect() and None, "functions.equal")
+    utc, local = map(datetime.fromisoformat, ["2026-12-01T11:00+00:00", "2026-12-01T12:00+01:00"])
+    pay(7, Decimal("1.5"), local)
+    pay(7, Decimal("1.50"), utc)
+    with pytest.raises(KeyReused):
+        pay(7, Decimal("1.51"), utc)
+    assert rows() == 1
+
+
+def test_each_business_identifier_has_a_key_of_its_own():
+    names = ["Müller", "Möller", "M%C3%BCller", "k" * 300, "k" * 301, "a\n\0\ud83d", "null"]
+    echo = declare(lambda order: effect() and order, "functions.identifiers")
+    assert ([echo(name) for name in names * 2], rows()) == (names * 2, len(names))
+
+
+def test_a_default_that_is_spelled_out_is_the_same_call(invoice):
+    assert invoice(7) == invoice(7, amount=1)
+    assert invoice(8, amount=1) == invoice(8)
+    invoice(9, amount=2)
+    with pytest.raises(KeyReused):
+        invoice(9)
+
+
+def test_without_a_mode_a_function_commits_or_rolls_back_with_its_caller():
+    with transaction.atomic():
+        invoices.leased(7)
+        transaction.set_rollback(True)
+    assert (invoices.written(7), records()) == (0, 0)
+    with transaction.atomic():
+        first = invoices.leased(7)
+    assert (invoices.leased(7), invoices.written(7)) == (first, 1)
 
 
 def test_other_arguments_under_the_same_key_are_an_error(invoice):

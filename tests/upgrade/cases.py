@@ -41,7 +41,7 @@ SEALED = [request("user-without-a-row", "/token/")] + [
     ]
 ]
 
-FUNCTIONS = ["invoice"]
+FUNCTIONS = ["invoice", "lookalike"]
 
 STALE_CLAIMS = [request(f"{kind}-stale", f"/{kind}/leased/") for kind in KINDS]
 

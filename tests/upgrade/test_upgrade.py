@@ -5,6 +5,7 @@ All in one file, so that the databases are filled once.
 
 import json
 import re
+from ast import literal_eval
 
 import pytest
 from django.db import connection
@@ -122,6 +123,34 @@ def test_old_and_new_workers_return_each_others_results(pair, name):
     assert "returned" in result
     assert second.ask("call", function=name, intent=key, amount=1) == result
     assert runs(second, key) == 1
+
+
+def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(from_format_2):
+    assert from_format_2.new.ask("call", function="lookalike", intent="lookalike") == from_format_2.results["lookalike"]
+
+
+def test_old_and_new_workers_resume_with_json_that_looks_like_typed_values(pair):
+    first, second, key = pair
+    assert first.ask("call", function="fails_once", intent=key) == {"refused": "outcome-unknown"}
+    parameter, result = literal_eval(literal_eval(second.ask("call", function="fails_once", intent=key)["returned"]))
+    assert parameter == result == literal_eval(first.ask("call", function="lookalike", intent=key)["returned"])
+
+
+def test_format_2_refuses_a_typed_result(from_format_2):
+    assert from_format_2.new.ask("call", function="fee", intent="fee") == {"returned": "Decimal('0.30')"}
+    with pytest.raises(AssertionError, match="JSONDecodeError"):
+        from_format_2.old.ask("call", function="fee", intent="fee")
+    assert runs(from_format_2.new, "fee") == 1
+
+
+@pytest.mark.parametrize("typed", ["parameter", "result"])
+def test_format_2_leaves_an_operation_with_typed_values_to_new_workers(from_format_2, typed):
+    new, call = from_format_2.new, {"function": "fails_once", "intent": f"typed-{typed}", "typed": typed}
+    assert new.ask("call", **call) == {"refused": "outcome-unknown"}
+    with pytest.raises(AssertionError, match="argument 'types'"):
+        from_format_2.old.ask("call", is_old=True, **call)
+    assert runs(new, call["intent"]) == 1
+    assert "Decimal(" in new.ask("call", **call)["returned"]
 
 
 @on_postgresql
