@@ -48,10 +48,11 @@ def decode(encoded: Encoded) -> Any:
         return encoded.document
     root = [deepcopy(encoded.document)]
     for place, name, *details in encoded.types:
-        holder, (*way, last) = root, (0, *place)
-        for step in way:
+        holder: Any = root
+        way = [0, *place]
+        for step in way[:-1]:
             holder = holder[step]
-        holder[last] = _find_decoder(name)(holder[last], *details)
+        holder[way[-1]] = _find_decoder(name)(holder[way[-1]], *details)
     return root[0]
 
 

@@ -14,7 +14,7 @@ from tests.support.recipes import run_recipe
 
 stripe = pytest.importorskip("stripe")
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture

@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 import time
 from asyncio import CancelledError
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
 from functools import partial, wraps
 from importlib.util import find_spec, module_from_spec
 from inspect import signature
@@ -75,6 +76,16 @@ def worker():
 def sleep():
     with patch.object(celery_tasks, "time") as clock:
         yield clock.sleep
+
+
+@pytest.mark.django_db
+def test_a_task_with_typed_arguments_runs_once_for_two_messages(worker):
+    ran, sent = [], (uuid4(), Decimal("1.10"), date(2026, 12, 1))
+    task = worker.declare(lambda order, amount, day: ran.append((order, amount, day)), "typed")
+    for _ in range(2):
+        task.delay(*sent)
+        worker.work()
+    assert ran == [sent]
 
 
 def raising(error):

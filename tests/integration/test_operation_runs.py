@@ -114,12 +114,12 @@ def test_keys_belong_to_their_scope_and_their_operation(workshop, pay):
     assert len(set(workshop.sent)) == 3
 
 
-def test_any_printable_text_is_a_key_and_nothing_else(workshop, pay):
-    for text in ("", " ", "k" * 256, "new\nline", "ключ", None):
+def test_any_text_is_a_key_unless_it_is_empty(workshop, pay):
+    for text in ("", " ", None):
         with pytest.raises(MalformedKey):
             run_once(pay, scope="a", key=text, parameters={"amount": 5})
     assert workshop.sent == []
-    for text in ('with "quotes" and \\', "k" * 255):
+    for text in ('with "quotes" and \\', "k" * 255, "k" * 256, "new\nline", "ключ"):
         assert not run_once(pay, scope="a", key=text, parameters={"amount": 5}).replayed
         assert run_once(pay, scope="a", key=text, parameters={"amount": 5}).replayed
 

@@ -533,13 +533,11 @@ def test_a_resolver_is_not_asked_about_phases(workshop, asked):
 
 def test_what_the_resolver_cannot_say_is_asked_again_later(workshop):
     no_resolution = "The resolver of {name!r} must return Happened, DidNotHappen or Unknown."
-    no_json = "the resolver's result for 'authorise' is a set, which is not JSON: convert it, to a str for example."
     said = [
         (Unknown("the clerk is at lunch"), "the clerk is at lunch"),
         (Unknown(), "the other system does not know yet"),
         (ConnectionError("card 4242"), "ConnectionError"),
         (None, no_resolution),
-        (Happened({1}), no_json),
     ]
     answers = iter([resolution for resolution, _ in said])
 

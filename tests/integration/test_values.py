@@ -17,7 +17,7 @@ from django_idempotency.core import value_types
 from django_idempotency.core.documents import as_document
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.values import Encoded, UnknownType, as_stored, decode, encode
-from django_idempotency.operations import NotStorable
+from django_idempotency.operations import Happened, NotStorable
 from tests.support.recipes import run_recipe
 
 
@@ -81,6 +81,17 @@ def test_an_answer_that_cannot_be_stored_after_a_call_needs_review_at_once(works
         workshop.run(called)
     assert workshop.record(called).needs_review
     assert workshop.record(called).held_reason.startswith("the result of finish is a object")
+
+
+def test_a_result_of_a_resolver_that_cannot_be_stored_needs_review_at_once(workshop):
+    called = workshop.declare(
+        lambda op: op.call("send", workshop.send("send", OSError())), resolver=lambda _: Happened({1})
+    )
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called)
+    workshop.lapse()
+    assert workshop.swept().reason.startswith("the resolver's result for 'send' is a set")
+    assert workshop.record(called).needs_review
 
 
 def test_plain_json_is_stored_without_types():

@@ -264,9 +264,7 @@ def test_calls_that_would_look_the_same_are_refused(called, arguments, named):
 
 def test_a_default_is_part_of_the_key_as_the_same_value_is_if_it_is_passed():
     bill = declare(lambda order, kind=IdempotencyMode.LEASED: effect().memo, "functions.default", key="{order}:{kind}")
-    bill(7)
-    with pytest.raises(KeyReused):
-        bill(7, IdempotencyMode.LEASED)
+    assert bill(7) == bill(7, IdempotencyMode.LEASED)
     assert rows() == 1
 
 
@@ -474,8 +472,8 @@ class TestWithinATransaction:
                 invoices.atomic(7)
 
     def test_a_leased_one_is_refused_with_the_way_out(self):
-        with transaction.atomic(), pytest.raises(ImproperlyConfigured, match=r"on_commit\(\).*mode=Idempotency"):
-            invoices.leased(7)
+        with transaction.atomic(), pytest.raises(ImproperlyConfigured, match=r"on_commit\(\).*without a mode"):
+            declare(lambda order: effect().memo, "functions.leased", mode=IdempotencyMode.LEASED)(7)
         assert (rows(), records()) == (0, 0)
 
     def test_one_that_calls_itself_with_its_own_key_is_told_so(self):

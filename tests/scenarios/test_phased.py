@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from base64 import b32decode, b32encode, b64decode, b64encode
-from datetime import date, timedelta
+from datetime import timedelta
 from decimal import Decimal
 from functools import wraps
 from unittest.mock import patch
@@ -347,10 +347,11 @@ def test_an_error_after_something_has_begun_is_no_answer(site, way, error):
 
 
 def test_a_result_that_cannot_be_kept_is_held_and_says_which(site, outside):
-    outside.answers = [{"id": 1, "at": date(2026, 12, 1)}]
+    outside.answers = [{"id": 1, "at": {1}}]
     put_up(site, viewset, three_lines(payment(outside)))
     assert problem(site.send()) == "outcome-unknown"
-    assert IdempotencyKey.objects.get().held_reason.startswith("the result of the call 'authorise'.at is a date")
+    assert IdempotencyKey.objects.get().held_reason.startswith("the result of the call 'authorise'.at is a set")
+    assert IdempotencyKey.objects.get().sweep_after == NEVER
 
 
 def turned_into_502(error, context):
@@ -510,11 +511,11 @@ def test_a_success_without_an_operation_is_loud_and_records_nothing(site, caplog
         raise response.exc_info[1]
 
 
-def test_parameters_that_are_no_json_are_a_mistake_before_anything_begins(site, pay, outside):
-    put_up(site, viewset, lambda call: Reply(pay(amount=date(2026, 12, 1)).status))
+def test_parameters_that_cannot_be_stored_are_a_mistake_before_anything_begins(site, pay, outside):
+    put_up(site, viewset, lambda call: Reply(pay(amount={1}).status))
     response = site.send()
     assert response.status_code == 500
-    assert "parameters.amount is a date" in str(response.exc_info[1])
+    assert "parameters.amount is a set" in str(response.exc_info[1])
     assert (records(), rows(), outside.keys) == (0, 0, [])
 
 

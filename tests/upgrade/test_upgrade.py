@@ -10,6 +10,7 @@ from ast import literal_eval
 import pytest
 from django.db import connection
 
+from django_idempotency.core.errors import StoreUnavailable
 from tests.support.releases import ROOT
 
 from . import cases
@@ -147,8 +148,7 @@ def test_format_2_refuses_a_typed_result(from_format_2):
 def test_format_2_leaves_an_operation_with_typed_values_to_new_workers(from_format_2, typed):
     new, call = from_format_2.new, {"function": "fails_once", "intent": f"typed-{typed}", "typed": typed}
     assert new.ask("call", **call) == {"refused": "outcome-unknown"}
-    with pytest.raises(AssertionError, match="argument 'types'"):
-        from_format_2.old.ask("call", is_old=True, **call)
+    assert from_format_2.old.ask("call", is_old=True, **call) == {"refused": StoreUnavailable.slug}
     assert runs(new, call["intent"]) == 1
     assert "Decimal(" in new.ask("call", **call)["returned"]
 
