@@ -218,6 +218,7 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     if isinstance(error, LeaseLost):
         logger.warning("%s was taken over from this sweeper.", record.id)
         return SweepOutcome.POSTPONED
+    error = claim.review_if_cut_off(error, record.attempts) or error
     unexpected = None if isinstance(error, LoggableError | OutcomeUnknown) else error
     # Somebody has to hear of a failure that lasts. Earlier sweeps may have ended in an Unknown, which is none.
     most_sweeps: float = getattr(error, "most_sweeps", _A_DAY)

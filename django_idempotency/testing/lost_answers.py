@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
-from ..core.documents import as_document
 from ..core.operations import registry
+from ..core.values import as_stored
 from ..operations import Declined, Op
 
 
@@ -62,7 +62,7 @@ class LostAnswers:
         except Declined as declined:
             answer, refusal = declined.result, declined
         has_effect = self._effects() > effects
-        stored = as_document(answer, f"the result of the call {name!r}")
+        stored = as_stored(answer, f"the result of the call {name!r}")
         sends = self._sends[name]
         sends.append(_Send(stored, has_effect, has_effect or self._outside() > outside))
         if len(sends) == 1:
