@@ -81,7 +81,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
     """
     keys, typed = read_reference(text, current().HEADER), finding.spell_customer(customer)
     if not keys and (text or not typed):
-        return _Result(_("This is neither a key nor a reference.") if text else "")
+        return _Result("")
     users = finding.find_users(typed) if sees_users else {}
     deadline = time.monotonic() + PATIENCE
     found, unread, is_cut_short = [], [], False

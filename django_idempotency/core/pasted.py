@@ -7,8 +7,9 @@ import unicodedata
 from contextlib import suppress
 from uuid import UUID
 
+from .arguments import as_key
 from .errors import MalformedKey
-from .keys import check_key, parse_key
+from .keys import parse_key
 
 _QUOTES = "\"'`<>\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb\u2039\u203a"
 
@@ -39,14 +40,14 @@ def read_reference(text: str, header: str) -> list[str]:
 
 
 def parse_typed_key(text: str) -> str:
-    """Return the key that is written exactly: as in the header, or as it is stored, with spaces and without quotes.
+    """Return the key that is written exactly: as in the header, as it is stored, or as ``@once`` was given it.
 
-    :raises MalformedKey: it is neither.
+    :raises MalformedKey: it is empty.
     """
     try:
         return parse_key(text)
     except MalformedKey:
-        return check_key(text)
+        return as_key(text)
 
 
 def as_id(key: str) -> UUID | None:

@@ -17,6 +17,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from django_idempotency.admin import finding_pages
+from django_idempotency.core.arguments import as_key
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.storage.base import NEVER
@@ -103,6 +104,10 @@ class TestSearch:
         assert "ran out of time" in text(page)
         assert page_of(key) in page.content.decode()
 
+    def test_the_key_of_a_function_is_found_by_its_business_identifier(self, support, alice):
+        key = answered(alice, key=as_key("import-Müller"))
+        assert find(support, '"import-Müller"')["Location"] == page_of(key)
+
     def test_a_key_with_a_space_needs_no_quotes(self, support, alice):
         key = answered(alice, key="order 7")
         assert find(support, "order 7", "alice")["Location"] == page_of(key)
@@ -139,7 +144,7 @@ class TestSearch:
             ("other", "alice", "no record of this key, but it does not know every scope."),
             ("other", "", "No record has this key or reference."),
             ("other", "nobody", "Neither the customer nor the key was found."),
-            ("ä", "alice", "This is neither a key nor a reference."),
+            ("ä", "alice", "no record of this key"),
         ],
     )
     def test_what_is_not_found_says_what_to_do(self, support, key, customer, said):

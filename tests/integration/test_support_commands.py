@@ -138,7 +138,7 @@ def test_the_key_may_be_written_as_it_is_printed(keys):
 
 @pytest.mark.full
 def test_what_is_no_key(keys):
-    out, failure = command("show", "naïve")
+    out, failure = command("show", " ")
     assert out == ""
     assert "neither a key nor an id" in str(failure)
     assert failure.returncode == 1
