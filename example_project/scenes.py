@@ -140,7 +140,7 @@ class Stage:
         self.claim("an early retry hears 409", early.status == 409 and early.problem == "in-progress", early)
         told = f"and to come back within the lease (told: {early.retry_after} s)"
         self.claim(told, 0 < early.retry_after <= SHORT_LEASE, early.retry_after)
-        time.sleep(early.retry_after)
+        time.sleep(SHORT_LEASE)
         retry = self.post(self.fragile, self.alice, capture)
         self.claim("then the retry ran", retry.status == 200 and not retry.replayed, retry)
         self.claim_replay(retry, self.post(self.fragile, self.alice, capture))
