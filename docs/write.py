@@ -3,7 +3,7 @@ that the package ships.
 
 python docs/write.py    # after a change; a test fails while a page is out of date
 
-Such a part begins with a line ``<!-- from source: settings first -->`` and ends with ``<!-- end -->``. The first word
+Such a part begins with a line ``<!-- from source: page sizes -->`` and ends with ``<!-- end -->``. The first word
 is the name of a function below, and the others are its arguments.
 """
 
@@ -15,11 +15,13 @@ import os
 import re
 import sys
 from argparse import SUPPRESS
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields
 from datetime import timedelta
 from http import HTTPStatus
 from inspect import Parameter, cleandoc, getsource, isclass, isfunction, signature
+from itertools import groupby
 from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import dedent
@@ -108,20 +110,17 @@ _HEAD = """\
 
 # --- settings and policy ---
 
-# What a project decides on its first day.
-_FIRST_SETTINGS = ("DATABASES", "SCOPE", "MODE", "RETENTION", "REQUIRED", "OBSERVE_ONLY")
 
-
-def settings(part: str) -> str:
-    """The ``first`` settings, or the ``other`` ones."""
-    return _table(
-        ("Key", "Default", "Meaning"),
-        (
-            (f"`{name}`", _shown(setting.default), setting.help)
-            for name, setting in SETTINGS.items()
-            if (name in _FIRST_SETTINGS) == (part == "first")
-        ),
+def settings() -> str:
+    """The settings for the whole project. The page of the policy describes those that a view can override."""
+    of_policy = [each.name.upper() for each in fields(IdempotencyPolicy)]
+    own = _list(
+        (f"`{name}` ({_shown(setting.default)})", setting.help)
+        for name, setting in SETTINGS.items()
+        if name not in of_policy
     )
+    names = ", ".join(f"`{name}`" for name in of_policy if name in SETTINGS)
+    return f"These are the defaults for [the fields of a policy](policy.md): {names}.\n\nThe others are:\n\n{own}"
 
 
 def policy() -> str:
@@ -129,17 +128,14 @@ def policy() -> str:
     missing = [each.name for each in fields(IdempotencyPolicy) if each.name not in described]
     if missing:
         raise ValueError(f"The docstring of IdempotencyPolicy says nothing of {missing}.")
-    return _table(
-        ("Field", "Falls back to", "Meaning"),
-        ((f"`{each.name}`", _fallback(each.name), described[each.name]) for each in fields(IdempotencyPolicy)),
+    return _list(
+        (f"`{each.name}` ({_fallback(each.name)})", described[each.name]) for each in fields(IdempotencyPolicy)
     )
 
 
 def _fallback(field: str) -> str:
-    name = field.upper()
-    if name not in SETTINGS:
-        return "none"
-    return f"`{name}`, {_shown(SETTINGS[name].default)}"
+    setting = SETTINGS.get(field.upper())
+    return _shown(setting.default) if setting else "no setting"
 
 
 # --- errors and commands ---
@@ -147,26 +143,16 @@ def _fallback(field: str) -> str:
 
 def problems() -> str:
     return _table(
-        ("Status", "Problem", "Title", "`Retry-After`"),
+        ("Status", "Problems"),
         (
-            (
-                str(status),
-                f"[`{cls.slug}`](#{cls.slug})",
-                cls.title,
-                "no" if _sample(cls).retry_after is None else "yes",
-            )
-            for cls, status in STATUSES.items()
+            (answer, ", ".join(f"[`{cls.slug}`](#{cls.slug})" for cls in classes))
+            for answer, classes in groupby(sorted(STATUSES, key=_answer), _answer)
         ),
     )
 
 
-def problem(slug: str) -> str:
-    for cls, status in STATUSES.items():
-        if cls.slug == slug:
-            error = _sample(cls)
-            members = "".join(f", member `{name}`" for name in error.members)
-            return f"*{cls.title}.* `{status} {_phrase(status)}`, {_retry_after(error)}{members}.\n\n> {error.detail}"
-    raise ValueError(f"There is no problem {slug!r}.")
+def _answer(cls: type[errors.IdempotencyError]) -> str:
+    return str(STATUSES[cls]) + ("" if _sample(cls).retry_after is None else " with `Retry-After`")
 
 
 def problem_document() -> str:
@@ -194,10 +180,6 @@ def _sample(cls: type[errors.IdempotencyError]) -> errors.IdempotencyError:
     return cls(*_SAMPLES.get(cls, ()))
 
 
-def _retry_after(error: errors.IdempotencyError) -> str:
-    return "no `Retry-After`" if error.retry_after is None else "`Retry-After` in seconds"
-
-
 def _phrase(status: int) -> str:
     # RFC 9110 has renamed these, and Python followed in 3.13.
     return {413: "Content Too Large", 422: "Unprocessable Content"}.get(status, HTTPStatus(status).phrase)
@@ -223,28 +205,33 @@ def declaration() -> str:
     missing = [name for name in given if name not in described]
     if missing:
         raise ValueError(f"The docstring of operation says nothing of {missing}.")
-    return _table(
-        ("Argument", "Default", "Meaning"),
-        (
-            (f"`{name}`", "" if default is Parameter.empty else _shown(default), described[name])
-            for name, default in given.items()
-        ),
+    return _list(
+        (f"`{name}`" + ("" if default is Parameter.empty else f" ({_shown(default)})"), described[name])
+        for name, default in given.items()
     )
 
 
 def command(name: str) -> str:
-    """The help of each subcommand of a management command."""
+    """The purpose and the arguments of each subcommand. An argument that several share is described once."""
     parser = load_command_class("django_idempotency", name).create_parser("manage.py", name)
     # argparse has no other way to list subcommands and options.
     (subcommands,) = (each.choices for each in parser._actions if isinstance(each.choices, dict))  # noqa: SLF001
-    parts = []
-    for title, subcommand in subcommands.items():
-        options = [
+    options = {
+        title: [
             (f"`{' '.join(filter(None, (*each.option_strings[:1], each.metavar)))}`", str(each.help))
             for each in subcommand._actions[1:]  # noqa: SLF001 - the first one is --help
             if each.help != SUPPRESS
         ]
-        parts += [f"## {title}", subcommand.description, _table(("Argument", "Meaning"), options)]
+        for title, subcommand in subcommands.items()
+    }
+    uses = Counter(option for each in options.values() for option in each)
+    shared = [option for option, count in uses.items() if count > 1]
+    parts = [_list(shared)]
+    for title, subcommand in subcommands.items():
+        taken = " and ".join(option[0] for option in shared if option in options[title])
+        parts += [f"## {title}", _summary(subcommand.description) + (f" It takes {taken}." if taken else "")]
+        if own := [option for option in options[title] if option not in shared]:
+            parts.append(_list(own))
     return "\n\n".join(parts)
 
 
@@ -281,21 +268,35 @@ def api(path: str, *members: str) -> str:
     return "\n\n".join(filter(None, parts))
 
 
-def _entry(name: str, target: Any) -> str:
-    """The signature of a function, method or class in bold, and its docstring."""
-    text = cleandoc(target.__doc__ or "")
+def brief(module: str, *names: str) -> str:
+    """The signature and the first paragraph of each of these names, for those that a guide explains."""
+    targets = {name: resolve_name(f"{module}.{name}") for name in names}
+    return _list((_signature(name, each), _summary(_markdown(each.__doc__))) for name, each in targets.items())
+
+
+def _summary(text: str) -> str:
+    return " ".join(text.partition("\n\n")[0].split())
+
+
+def _signature(name: str, target: Any) -> str:
     arguments = ""
-    if callable(target) and (not isclass(target) or ":param" in text):
+    if callable(target) and (not isclass(target) or ":param" in (target.__doc__ or "")):
         given = [each.replace(annotation=Parameter.empty) for each in signature(target).parameters.values()]
         given = [each for each in given if each.name != "self"]
         arguments = str(signature(target).replace(parameters=given, return_annotation=Parameter.empty))
         arguments = arguments.replace("datetime.timedelta", "timedelta")
+    return f"**`{name}{arguments}`**"
+
+
+def _entry(name: str, target: Any) -> str:
+    """The signature of a function, method or class in bold, and its docstring."""
+    text = cleandoc(target.__doc__ or "")
     described, *about = re.split(r"\n(?=:(?:param|raises|returns)\b)", text)
     notes = [
         re.sub(r"^:param (\w+):", r"- `\1`:", re.sub(r"^:raises ([\w.]+):", r"- raises `\1`:", each)) for each in about
     ]
     notes = [" ".join(re.sub(r"^:returns:", "- returns", each).split()) for each in notes]
-    return "\n\n".join(filter(None, (f"**`{name}{arguments}`**", _markdown(described), _markdown("\n".join(notes)))))
+    return "\n\n".join(filter(None, (_signature(name, target), _markdown(described), _markdown("\n".join(notes)))))
 
 
 def _attributes(cls: type) -> dict[str, str]:
@@ -351,20 +352,14 @@ def space() -> str:
     return f"{example}\n\n{table}"
 
 
-def glossary() -> str:
-    text = (PROJECT / "CONTRIBUTING.md").read_text(encoding="utf-8")
-    return text.partition("## One word, one meaning")[2].partition("Use these words too")[0]
-
-
 def on_screen() -> str:
-    return _table(("in the code", "on a screen"), ((word, str(text)) for word, text in ON_SCREEN.items()))
+    return _list((f"*{word}*", str(text)) for word, text in ON_SCREEN.items() if word != str(text))
 
 
 PARTS: dict[str, Callable[..., str]] = {
     "settings": settings,
     "policy": policy,
     "problems": problems,
-    "problem": problem,
     "problem-document": problem_document,
     "released": released,
     "never-replayed": never_replayed,
@@ -373,10 +368,10 @@ PARTS: dict[str, Callable[..., str]] = {
     "derived-keys": derived_keys,
     "operation": declaration,
     "api": api,
+    "brief": brief,
     "code": code,
     "page": page,
     "space": space,
-    "glossary": glossary,
     "on-screen": on_screen,
 }
 
@@ -410,6 +405,10 @@ def _duration(value: timedelta) -> str:
         if number >= 1:
             return f"{number:g} {unit if number != 1 else unit.removesuffix('s')}"
     return f"{value.total_seconds():g} seconds"
+
+
+def _list(items: Iterable[tuple[str, str]]) -> str:
+    return "\n".join(f"- {term}: {meaning}" for term, meaning in items)
 
 
 def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

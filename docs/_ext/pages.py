@@ -11,6 +11,7 @@ from sphinx.application import Sphinx
 
 _DIAGRAM = re.compile(r"^!\[(?P<alt>[^\]]+)\]\((?:\.\./)?_diagrams/(?P<name>\w+\.svg)\)$", re.MULTILINE)
 _LISTED = re.compile(r"^- .*?\]\((?P<page>[\w/-]+)\.md\)", re.MULTILINE)
+_IN_TABLE = re.compile(r"\]\((?P<page>[\w-]+)\.md\)(?=.*\|$)", re.MULTILINE)
 _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
 FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
@@ -25,7 +26,11 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
         text = path.read_text(encoding="utf-8").replace("](docs/", "](")
         for page, file in FROM_THE_ROOT.items():
             text = text.replace(f"]({file}", f"]({page}.md")
-    if docname.endswith("index"):
+    if docname == "how-to/index":
+        app.env.note_dependency(str(root / "index.md"))
+        on_front_page = _LISTED.findall((root / "index.md").read_text(encoding="utf-8"))
+        text += _toctree("Guides", [page for page in _IN_TABLE.findall(text) if f"how-to/{page}" not in on_front_page])
+    elif docname.endswith("index"):
         text += "".join(_navigation(section) for section in text.split("\n## "))
     source[0] = _DIAGRAM.sub(lambda match: _inline(root, match), text)
 
@@ -33,7 +38,11 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
 def _navigation(section: str) -> str:
     """The pages that a section of an index lists. The navigation shows the heading of the section above them."""
     heading = section.partition("\n")[0].removeprefix("# ")
-    listed = "\n".join(match["page"] for match in _LISTED.finditer(section))
+    return _toctree(heading, _LISTED.findall(section))
+
+
+def _toctree(heading: str, pages: list[str]) -> str:
+    listed = "\n".join(pages)
     return f"\n```{{toctree}}\n:hidden:\n:caption: {heading}\n\n{listed}\n```\n" if listed else ""
 
 

@@ -5,33 +5,24 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from django.db import connection
 
-from tests.support.fixtures import empty_database
-from tests.support.walkthrough import REPOSITORY, Walkthrough
-
-__all__ = ["empty_database"]
+from tests.support.walkthrough import REPOSITORY, Walkthrough, assert_printed
 
 TUTORIAL = REPOSITORY / "docs/tutorial/index.md"
 CARD_PAYMENTS = REPOSITORY / "docs/tutorial/card-payments.md"
-ON_POSTGRESQL = "\n## 6. "
-EXAMPLE_URL = "postgres://shop:password@127.0.0.1:5432/shop"
+LOOK = "import django_idempotency; print(django_idempotency.__file__)"
 
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
 
-def test_the_tutorial_works_as_it_says(tmp_path: Path, installed_wheel: Path, request: pytest.FixtureRequest) -> None:
-    on_sqlite, heading, on_postgresql = TUTORIAL.read_text(encoding="utf-8").partition(ON_POSTGRESQL)
-    assert heading, "The tutorial has lost its part on PostgreSQL."
-    replacements = {}
-    if connection.vendor == "postgresql":
-        replacements[EXAMPLE_URL] = request.getfixturevalue("empty_database")
-    reader = Walkthrough(tmp_path, installed_wheel, replacements)
+def test_the_tutorial_works_as_it_says(tmp_path: Path, installed_wheel: Path) -> None:
+    reader = Walkthrough(tmp_path, installed_wheel, own_curl=True)
     try:
-        reader.follow(on_sqlite)
-        if connection.vendor == "postgresql":
-            reader.follow(on_postgresql)
+        reader.follow(TUTORIAL.read_text(encoding="utf-8"))
+        # Not the checkout, which every import of this test run finds.
+        reader.follow(f"```sh\npython -c '{LOOK}'\n```")
+        assert_printed(f"{installed_wheel}/…", reader.printed)
     finally:
         reader.close()
 
@@ -42,3 +33,11 @@ def test_the_tutorial_of_card_payments_works_as_it_says(tmp_path: Path, installe
         reader.follow(CARD_PAYMENTS.read_text(encoding="utf-8"))
     finally:
         reader.close()
+
+
+def test_the_wheel_has_what_the_package_reads(installed_wheel: Path) -> None:
+    package = installed_wheel / "django_idempotency"
+    assert (package / "py.typed").exists()
+    there = {path.relative_to(package) for path in package.rglob("*.sql")}
+    source = REPOSITORY / "django_idempotency"
+    assert there == {path.relative_to(source) for path in source.rglob("*.sql")} != set()

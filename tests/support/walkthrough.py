@@ -22,7 +22,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import distributions
@@ -60,17 +60,13 @@ def section(markdown: str, title: str) -> str:
 class Walkthrough:
     """A reader's two terminals, in a folder outside the repository."""
 
-    def __init__(
-        self, folder: Path, site: Path, replacements: Mapping[str, str] | None = None, *, own_curl: bool = False
-    ) -> None:
+    def __init__(self, folder: Path, site: Path, *, own_curl: bool = False) -> None:
         """
         :param site: a folder that the package is installed into, in front of everything else.
-        :param replacements: what a reader would write in place of an example's value, such as a database of theirs.
         :param own_curl: not the machine's curl, which may have none, but the little one that lies here.
         """
         self.folder = folder
-        addresses = {address: f"127.0.0.1:{_free_port()}" for address in (_ADDRESS, _OTHER_ADDRESS)}
-        self._replacements = {**addresses, **(replacements or {})}
+        self._replacements = {address: f"127.0.0.1:{_free_port()}" for address in (_ADDRESS, _OTHER_ADDRESS)}
         self._environment = _plain_environment(folder, site, own_curl or shutil.which("curl") is None)
         self._site = site
         self._server: subprocess.Popen[bytes] | None = None
