@@ -1,4 +1,4 @@
-"""The function ``send`` of docs/how-to/browser-clients.md orders once, whatever becomes of a response."""
+"""The function ``send`` of docs/how-to/clients.md orders once, whatever becomes of a response."""
 
 from __future__ import annotations
 

@@ -339,7 +339,7 @@ class TestSettings:
         settings.CORS_ALLOW_ALL_ORIGINS = True
         messages = check_settings()
         assert (len(messages), ids(messages)) == (2, {"W015"})
-        added = run_recipe("browser-clients.md", "CORS_ALLOW_HEADERS")
+        added = run_recipe("clients.md", "CORS_ALLOW_HEADERS")
         settings.CORS_ALLOW_HEADERS, settings.CORS_EXPOSE_HEADERS = added.CORS_ALLOW_HEADERS, ["*"]
         assert check_settings() == []
         settings.CORS_EXPOSE_HEADERS = added.CORS_EXPOSE_HEADERS

@@ -1,4 +1,4 @@
-"""A page with the script of docs/how-to/browser-clients.md, as it is printed there, and the API that it orders from."""
+"""A page with the script of docs/how-to/clients.md, as it is printed there, and the API that it orders from."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def gateway(request):
 
 
 def script(request):
-    code = find_recipe("browser-clients.md", "export async function send", language="js")
+    code = find_recipe("clients.md", "export async function send", language="js")
     return HttpResponse(code, content_type="text/javascript")
 
 

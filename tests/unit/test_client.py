@@ -80,7 +80,7 @@ def test_httpx_backs_off_with_jitter_until_the_deadline(waits):
 
 
 def test_the_recipe_for_requests_backs_off_with_jitter_until_the_deadline(waits):
-    recipe, outage = run_recipe("python-clients.md", "import requests\n"), requests.Response()
+    recipe, outage = run_recipe("clients.md", "import requests\n"), requests.Response()
     outage.status_code, outage.headers["Retry-After"] = 503, "1"
     recipe.session.send = lambda *_, **__: outage
     assert recipe.post("http://127.0.0.1/", {}, KEY) is outage

@@ -118,7 +118,7 @@ def test_the_recipe_for_derived_keys_makes_the_keys_of_this_package() -> None:
 
 
 def test_the_receiver_of_the_guide_is_still_there_when_ready_has_ended(capsys: pytest.CaptureFixture[str]) -> None:
-    example = find_recipe("metrics.md", ".connect(")
+    example = find_recipe("monitoring.md", ".connect(")
     before = list(counted.receivers)
     names: dict[str, Any] = {}
     exec(f"def ready():\n{indent(example, '    ')}", names)
