@@ -26,7 +26,7 @@ class IdempotencyConfig(AppConfig):
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
-        pre_save.connect(coverage.make_for_fixture, sender=self.get_model("IdempotencyKey"))
+        pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
         with suppress(ModuleNotFoundError):  # Celery is an extra.
             from .checks import early_tasks  # noqa: F401
         # Faults of the settings are for the system check to report, with their hints.

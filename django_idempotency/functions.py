@@ -10,6 +10,7 @@ from importlib.machinery import ModuleSpec
 from inspect import BoundArguments, Signature, isasyncgenfunction, isgeneratorfunction, unwrap
 from types import FunctionType
 from typing import Any, NamedTuple, ParamSpec, TypeVar
+from uuid import UUID
 
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
@@ -93,6 +94,7 @@ def once(
             compared = as_compared(arguments)
             with outage_reported():
                 principal, own_key = read_tenant(arguments), read_key(arguments)
+            principal = str(principal) if isinstance(principal, UUID) else principal
             if names_nobody(principal):
                 raise AnonymousScope
             task = _other_task(task_of(bound), protected, name_in_records)
@@ -102,8 +104,9 @@ def once(
                 as_key(own_key),
                 Content(RUN, principal, JsonBody(compared)),
                 equivalents=lambda: (
-                    Content(RUN, principal, JsonBody(as_compared(each)))
+                    Content(RUN, principal, JsonBody(as_compared(each, unified=unified)))
                     for each in find_spellings(arguments, work.signature)
+                    for unified in (True, False)  # An earlier call may have passed str(amount).
                 ),
             )
             resolved = current().resolve(policy)

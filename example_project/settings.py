@@ -90,7 +90,8 @@ REST_FRAMEWORK = {
 
 IDEMPOTENCY = {
     "REQUIRED": env.bool("IDEMPOTENCY_REQUIRED", default=True),
-    "LEASE": timedelta(seconds=env.float("IDEMPOTENCY_LEASE", default=30)),
+    # A lease that is set also limits how long a view may go without a query.
+    **({"LEASE": env("IDEMPOTENCY_LEASE")} if "IDEMPOTENCY_LEASE" in env else {}),
     "MAX_WAIT": timedelta(seconds=env.float("IDEMPOTENCY_MAX_WAIT", default=1.5)),
     "RETENTION": timedelta(seconds=env.float("IDEMPOTENCY_RETENTION", default=24 * 3600)),
     "FAILPOINTS_ENABLED": env.bool("IDEMPOTENCY_FAILPOINTS_ENABLED", default=False),

@@ -75,7 +75,9 @@ def build_reader(option: str, given: object, signature: Signature) -> Callable[[
     if not isinstance(given, str):
         raise PolicyError(f"{option} must be a template such as 'invoice-{{order}}', or a callable, not {given!r}.")
     _validate_template(option, given, signature)
-    return lambda arguments: _Template().vformat(given, (), _map_leaves({**defaults, **arguments}, _plain_if_json))
+    return lambda arguments: _Template(defaults).vformat(
+        given, (), _map_leaves({**defaults, **arguments}, _plain_if_json)
+    )
 
 
 def _defaults_of(signature: Signature) -> dict[str, Any]:
@@ -105,7 +107,7 @@ def as_key(identifier: object) -> str:
     :raises MalformedKey: it is empty, or no identifier.
     """
     if isinstance(identifier, Decimal | date):
-        identifier = str(identifier)
+        identifier = _spell(identifier)
     if not isinstance(identifier, str) or not identifier.strip():
         return check_key(identifier)
     text = str(identifier)
@@ -115,15 +117,15 @@ def as_key(identifier: object) -> str:
     return f"{quoted[:180]}#{framed_digest(quoted).hex()}"
 
 
-def as_compared(arguments: Mapping[str, Any]) -> bytes:
+def as_compared(arguments: Mapping[str, Any], *, unified: bool = True) -> bytes:
     """Return the JSON by which calls are compared. A form has 1.5 and local time where a row has 1.50 and UTC.
 
     :raises NotStorable: an argument has no conversion.
     """
     encoded = encode(arguments, "arguments", for_column=False)
-    if ambiguous := [each for each in encoded.types if each[1] in ("decimal", "datetime")]:
-        unified = _map_leaves(decode(Encoded(encoded.document, ambiguous)), _unify)
-        encoded = encode(unified, "arguments", for_column=False)
+    if ambiguous := [each for each in encoded.types if unified and each[1] in ("decimal", "datetime")]:
+        values = _map_leaves(decode(Encoded(encoded.document, ambiguous)), _unify)
+        encoded = encode(values, "arguments", for_column=False)
     return json.dumps(encoded.document).encode()
 
 
@@ -134,6 +136,11 @@ def _unify(value: object) -> object:
         if isinstance(value, datetime) and value.utcoffset() is not None:
             return value.astimezone(timezone.utc)
     return value
+
+
+def _spell(value: Decimal | date) -> str:
+    """Return one text for equal values, or each of their spellings would be a key of its own."""
+    return format(_unify(value), "f" if isinstance(value, Decimal) else "")
 
 
 _MOST_SPELLINGS = 1024  # all of them for ten defaults
@@ -185,6 +192,15 @@ def _names_of(signature: Signature) -> list[str]:
 
 
 class _Template(Formatter):
+    def __init__(self, defaults: Mapping[str, Any]) -> None:
+        self._defaults = [each for each in defaults.values() if isinstance(each, Decimal | datetime)]
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        if format_spec or not isinstance(value, Decimal | datetime):
+            return format(value, format_spec)
+        # Records of format 2 have the text of a default in their keys.
+        return next((str(each) for each in self._defaults if each == value), _spell(value))
+
     def get_field(self, field_name: str, args: Any, kwargs: Any) -> Any:
         found = super().get_field(field_name, args, kwargs)
         if found[0] is None or found[0] == "":

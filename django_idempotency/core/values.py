@@ -150,11 +150,25 @@ def _convert(value: object, conversion: Callable[[Any], Any], path: str) -> Any:
     return converted
 
 
-_CONVERSIONS = ("model_dump", "to_dict", "unicode_string")  # pydantic's models, most SDKs, pydantic's URLs
+_CONVERSIONS = ("to_dict", "unicode_string")  # most SDKs, pydantic's URLs
 
 
-def _simplify(value: Any) -> Any:
+def _with_json_containers(dumped: Any) -> Any:
+    """Return the dump of a pydantic model with lists for sets, and texts for keys, as its JSON has them."""
+    if isinstance(dumped, dict):
+        members = {name if isinstance(name, str) else str(name): each for name, each in dumped.items()}
+        if len(members) < len(dumped):
+            raise ValueError("two keys have one text")
+        return {name: _with_json_containers(each) for name, each in members.items()}
+    if isinstance(dumped, set | frozenset):
+        dumped = sorted(dumped, key=repr)
+    return [*map(_with_json_containers, dumped)] if isinstance(dumped, list | tuple) else dumped
+
+
+def _simplify(value: Any) -> Any:  # noqa: PLR0911 - one for each kind
     """Return an object by its usual conversion, which does not bring its class back, or NotImplemented."""
+    if hasattr(type(value), "model_dump"):
+        return _with_json_containers(value.model_dump())
     for method in _CONVERSIONS:
         if hasattr(type(value), method):
             return getattr(value, method)()

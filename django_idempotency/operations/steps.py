@@ -201,8 +201,9 @@ class Op:
             )
         _check_headers(headers)
         with self._committing("op.finish", lambda record: record.state is State.SEALED):
-            data = as_stored(self._run_in_transaction(fn), "the result of finish", in_order=False)
-            sent = as_response(status, data, headers, scope=self._claim.row.scope)
+            # In an Answer, because reports of errors would show the result in a variable of its own.
+            answer = Answer(status, as_stored(self._run_in_transaction(fn), "the result of finish", in_order=False))
+            sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
             answer = Answer(status, read_body(sent.body or b""))
             self._claim.seal(pack_response(sent, self._claim.policy, self._definition), durable=self._durable)
         self._claim.sealed = sent

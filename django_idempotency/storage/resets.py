@@ -74,7 +74,7 @@ class Resets:
 
         if isinstance(sql, Composable):
             sql = sql.as_string(connection.connection)
-        if not isinstance(sql, str) or not _SETTING.search(sql):
+        if not isinstance(sql, str) or not _SETTING.search(sql) or "tcp_keepalives_idle" in sql:  # our own
             return
         statements = ClientCursor(connection.connection).mogrify(sql, params).strip().removesuffix(";").split(";")
         if all(map(_RESET.fullmatch, statements)):

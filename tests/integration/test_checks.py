@@ -1706,7 +1706,7 @@ class TestDatabases:
         drop_partitions(cursor, keep=timedelta(0))
         assert ids(of_database()) == {"W037"}
 
-    @pytest.mark.parametrize(("days", "expected"), [(0, "E036"), (2, "W037"), (5, "W037"), (10, None)])
+    @pytest.mark.parametrize(("days", "expected"), [(0, "E036"), (5, "W037"), (7, "W037"), (10, None)])
     def test_partitions_that_end_too_soon_for_a_role_that_cannot_make_more(self, cursor, role, days, expected):
         """Too few to record anything, fewer than two days to spare, too few for MAX_RETENTION, enough."""
         drop_partitions(cursor, keep=timedelta(days=days))

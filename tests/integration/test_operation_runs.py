@@ -837,7 +837,7 @@ def test_what_follows_the_end_is_refused_and_the_answer_stands(workshop):
 
 @pytest.mark.full
 def test_an_operation_that_fails_after_its_end_is_loud_and_its_answer_stands(workshop):
-    called = workshop.declare(lambda op: (op.finish(lambda: "done"), 1 / 0), name="tests.late")
+    called = workshop.declare(lambda op: (op.finish(lambda: "done"), 1 / 0), name="tests.fails_late")
     with pytest.raises(ZeroDivisionError):
         workshop.run(called)
     assert workshop.run(called).data == "done"

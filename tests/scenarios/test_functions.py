@@ -72,6 +72,20 @@ def test_a_typed_argument_is_a_key_and_comes_back_as_a_result(order):
     assert (repr([echo(order), echo(order)]), rows()) == (repr([order, order]), 1)
 
 
+def test_equal_amounts_are_the_same_key():
+    pay = declare(lambda order: effect() and None, "functions.equal_keys")
+    for amount in ("100", "100.00", "1E+2"):
+        pay(Decimal(amount))
+    assert rows() == 1
+
+
+def test_an_amount_is_the_same_argument_as_its_text():
+    pay = declare(lambda order, amount: effect() and None, "functions.was_text")
+    pay(7, "10.00")
+    pay(7, Decimal("10.00"))
+    assert rows() == 1
+
+
 def test_equal_amounts_and_instants_are_the_same_arguments():
     pay = declare(lambda order, amount, at: effect() and None, "functions.equal")
     utc, local = map(datetime.fromisoformat, ["2026-12-01T11:00+00:00", "2026-12-01T12:00+01:00"])
