@@ -1,0 +1,1 @@
+"""Undocumented names of Django, by subject."""
