@@ -89,7 +89,8 @@ class TransactionalClaim(Claim):
         """Undo what the handler has written, but not the claim, and leave a transaction that can commit."""
         raise NotImplementedError
 
-    def undo(self) -> None:
+    def undo(self, error: BaseException | None = None) -> None:
+        super().undo(error)
         self._notice_trouble()
         self._notice_marks()
         self.leftovers.is_ending = True  # The cursors of the view end with its writes.

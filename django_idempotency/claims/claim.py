@@ -156,9 +156,14 @@ class Claim:
     def begin(self) -> None:
         """Prepare the transaction of the effect, after the key is claimed and before the handler runs."""
 
-    def undo(self) -> None:
+    def undo(self, error: BaseException | None = None) -> None:
         """Undo what a handler that raised an exception has written, so that the exception handler can use the
         transaction."""
+        self.leftovers.close_generators(error)
+
+    def keep_resets(self) -> None:
+        """Call this after the handler, if more code of the project runs before ``finish``."""
+        self.resets.watch(self.transactions.connections)
 
     def before_rendering(self) -> None:
         """Repair a broken transaction, because rendering the response may query the database."""

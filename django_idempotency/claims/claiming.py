@@ -247,10 +247,15 @@ def outage_reported() -> Iterator[None]:
     try:
         yield
     except DatabaseFailure as error:
-        if is_out_of_reach(error):
-            drop_lost_sessions()
-            raise report_outage(error) from error
+        refuse_outage(error)
         raise
+
+
+def refuse_outage(error: DatabaseFailure) -> None:
+    """:raises StoreUnavailable: ``error`` says that the database is down."""
+    if is_out_of_reach(error):
+        drop_lost_sessions()
+        raise report_outage(error) from error
 
 
 def report_outage(error: DatabaseFailure) -> StoreUnavailable:
