@@ -21,6 +21,7 @@ from .conf import current
 from .core.errors import MalformedKey
 from .core.fingerprint import FORM, MULTIPART, looks_like_json
 from .core.keys import parse_key
+from .internals.django.requests import kept_body, parsed_form
 
 __all__ = ["from_body", "from_form", "from_header"]
 
@@ -117,10 +118,10 @@ class _SkippingHandler(FileUploadHandler):
 
 def _read_multipart(request: Any, wanted: str) -> Any:
     # A middleware may have replaced the method after Django has parsed the form, or added a field to an unparsed one.
-    if request.method == "POST" or wanted in (vars(request).get("_post") or ()):
+    if request.method == "POST" or wanted in (parsed_form(request) or ()):
         return request.POST
     # It may also have kept the body. If that is too large, some keep an empty one, and leave the stream unread.
-    kept = getattr(request, "_body", None)
+    kept = kept_body(request)
     stream = io.BytesIO(force_bytes(kept)) if kept else request
     try:
         # Not in the client's charset, as above. Without a handler, Django would read the whole body into memory.

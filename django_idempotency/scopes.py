@@ -16,11 +16,15 @@ from uuid import UUID
 
 from django.conf import settings
 from django.core.exceptions import ValidationError
+from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Model
+from django.dispatch import receiver
 from django.utils.encoding import force_str
 from django.utils.module_loading import import_string
+
+from .internals.django.requests import would_authenticate
 
 __all__ = ["by_credential", "by_user", "name_user"]
 
@@ -43,9 +47,27 @@ def have_tenants_schemas() -> bool:
 
 def connections_of_tenants() -> list[BaseDatabaseWrapper]:
     """Return the connections on which django-tenants or django-pgschemas may have chosen a schema."""
+    return [connections[each] for each in _aliases_of_tenants()]
+
+
+@cache
+def _aliases_of_tenants() -> list[str]:
     alias = getattr(settings, "TENANT_DB_ALIAS", None) or getattr(settings, "PGSCHEMAS_TENANT_DB_ALIAS", None)
     # schema_context() of django-tenants follows the setting. Its middleware does not.
-    return [connections[each] for each in connections if each in (DEFAULT_DB_ALIAS, alias)]
+    return [each for each in connections if each in (DEFAULT_DB_ALIAS, alias)]
+
+
+@cache
+def _maker_of_guests() -> Any:
+    """Return the class or function by which the project's settings give a user to all strangers, or None."""
+    guest = getattr(settings, "REST_FRAMEWORK", {}).get("UNAUTHENTICATED_USER")
+    return import_string(guest) if isinstance(guest, str) else guest
+
+
+@receiver(setting_changed)
+def _forget_settings(**_: Any) -> None:
+    _aliases_of_tenants.cache_clear()
+    _maker_of_guests.cache_clear()
 
 
 def schema_of_tenant() -> str | None:
@@ -98,19 +120,12 @@ def _read_id(user: Any, name: str) -> Any:
 
 def _is_guest(request: Any) -> bool:
     """Return ``True`` if the user is the one that the project's settings give to all strangers, ``False`` otherwise."""
-    guest = getattr(settings, "REST_FRAMEWORK", {}).get("UNAUTHENTICATED_USER")
-    if guest is None or _would_authenticate(request, "_authenticator"):
+    make = _maker_of_guests()
+    if make is None or would_authenticate(request, "authenticator"):
         return False
-    make = import_string(guest) if isinstance(guest, str) else guest
     # A permission may have set another user, whose class may inherit from that of strangers.
     may_be_guest = not isinstance(make, type) or make in (type(request.user), request.user.__class__)
     return may_be_guest and getattr(request, "successful_authenticator", True) is None
-
-
-def _would_authenticate(request: Any, attribute: str) -> bool:
-    """Return ``True`` if the REST framework would authenticate to find this, and replace a user that a view has set."""
-    known = getattr(request, "__dict__", {})
-    return "_user" in known and "_request" in known and attribute not in known
 
 
 def by_credential(request: Any) -> str | None:
@@ -119,7 +134,7 @@ def by_credential(request: Any) -> str | None:
     If a client renews its credential between two attempts, the request runs twice. A session or a JSON Web Token counts
     for its user. Anything else is refused.
     """
-    if _would_authenticate(request, "_auth"):
+    if would_authenticate(request, "auth"):
         return None
     # Before the user, whose look-up can replace the credential. If that look-up fails, no variable may show the secret.
     digest = _digest_credential(getattr(request, "auth", None))
@@ -159,8 +174,8 @@ GENERIC = (None, by_user, by_credential)
 
 def caller_of(request: Any) -> str | None:
     """Return the principal if neither the policy nor the settings name a ``scope``."""
-    credential: Any = None if _would_authenticate(request, "_auth") else getattr(request, "auth", None)
-    if not _is_renewed(credential):
+    credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
+    if credential is not None and not _is_renewed(credential):
         _warn_if_shared(credential.__class__)
     del credential  # The look-up of the user may fail, and the report of that error would show it.
     return by_user(request)

@@ -344,6 +344,10 @@ def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
     return dict(grouped)
 
 
+def is_json(content_type: str) -> bool:
+    return content_type == "application/json" or content_type.endswith("+json")
+
+
 def looks_like_json(form: bytes) -> bool:
     """Return ``True`` if a form may be JSON. curl and jQuery call any body a form, and many views do not mind."""
     form = form.strip(b" \t\r\n\v\f\0")  # json.loads() reads UTF-16 too

@@ -72,7 +72,11 @@ def check_sent_key(value: object) -> str:
 
     :raises MalformedKey: it is none, or it stands for a missing value, which all intents of the client would share.
     """
-    key = check_key(value)
+    return refuse_placeholder(check_key(value))
+
+
+def refuse_placeholder(key: str) -> str:
+    """Return a well-formed key, unless it stands for a missing value."""
     if _PLACEHOLDER.fullmatch(key):
         raise MalformedKey(f"it is {key!r}, which a program prints for a missing value; create a key for each intent")
     return key

@@ -52,7 +52,7 @@ from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class, is_out_of_reach
 from ..webhooks import WebhookScope
-from .bodies import broken_body_refused, deep_body_refused, keep_place, lend_body, refuse_partial_form, stop_keeping
+from .bodies import BodyLoan, lend, refuse_partial_form, stop_keeping
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .responses import build_response, capture, discard, find_form_errors, find_statuses, replace_result, replay
 from .sessions import SessionKeeper
@@ -136,8 +136,7 @@ class Exchange:
         """
         self.is_in_charge = True
         try:
-            with keep_place(self._request, source.request):
-                request = self._read(source)
+            request = self._read(source)
             self.is_in_charge = request is not None
             return None if request is None else self._admit_keyed(request, source.policy)
         except Exception as error:
@@ -202,12 +201,13 @@ class Exchange:
     def _read(self, source: KeySource) -> KeyedRequest | None:
         """Return the request with its key, or None if it runs without a claim."""
         try:
-            if current().OBSERVE_ONLY:
-                counted_as = _observe(source)
-            elif (keyed := self._read_keyed(source)) is not None:
-                return keyed
-            else:
-                counted_as = _accept_without_key(self._request, source)
+            with BodyLoan(self._request, source.request, refuses=not current().OBSERVE_ONLY):
+                if current().OBSERVE_ONLY:
+                    counted_as = _observe(source)
+                elif (keyed := self._read_keyed(source)) is not None:
+                    return keyed
+                else:
+                    counted_as = _accept_without_key(self._request, source)
         except IdempotencyError as error:
             logger.info("A request to %s is refused: %s.", source.endpoint, error.slug)
             if outcome := outcome_of(error):
@@ -222,13 +222,12 @@ class Exchange:
 
     def _read_keyed(self, source: KeySource) -> KeyedRequest | None:
         # Each of the three steps can be code of the project, which may query the database or read the body.
-        with outage_reported(), broken_body_refused(), deep_body_refused(self._request):
+        with outage_reported():
             if (key := source.read_key()) is None:
                 if source.policy.key is not None:
                     refuse_partial_form(self._request)  # The key may be in the part that is missing.
                 return None
-            with lend_body(self._request, source.request):
-                principal = source.read_principal()
+            principal = lend(self._request, source.request, source.read_principal)
             if names_nobody(principal) and by_user(source.request) is None:
                 raise AnonymousScope
             scope, content = build_scope(principal, source.endpoint), source.read_content()
@@ -245,8 +244,9 @@ class Exchange:
         request = replace(request, content=whole.without_payload(), equivalents=partial(contents_of_recipes, whole))
         if not (isinstance(scope, WebhookScope) and scope.hook):
             return request
-        with outage_reported(), lend_body(self._request, source.request):
-            return replace(request, scope=find_scope(request, scope.read_provider(source.request), source.policy))
+        with outage_reported():
+            provider = lend(self._request, source.request, scope.read_provider, source.request)
+            return replace(request, scope=find_scope(request, provider, source.policy))
 
     def _admit_keyed(self, request: KeyedRequest, policy: ResolvedPolicy) -> HttpResponse | None:
         if threading.get_ident() != self._thread and policy.mode is not IdempotencyMode.PHASED:

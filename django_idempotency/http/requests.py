@@ -22,12 +22,12 @@ from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
 from ..core.fingerprint import Content
 from ..core.first_sent import age_of, parse_first_sent, time_of_uuid7
-from ..core.keys import check_sent_key
+from ..core.keys import check_sent_key, refuse_placeholder
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
 from ..keys import from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
 from .arguments import arguments_as_text, as_text
-from .bodies import lend_body, lend_request, read_body
+from .bodies import lend, lend_request, read_body
 
 FindKey: TypeAlias = Callable[[Any], object]
 
@@ -43,12 +43,16 @@ def read_key(request: HttpRequest, find: FindKey | None = None, seen: Any = None
     :param seen: the request that ``find`` gets, if the view gets another one than Django's.
     :raises MalformedKey: the request has a value for the key, and it is none.
     """
+    seen = request if seen is None else seen
     try:
         if find is None:
             found = _finder_of_header(current().HEADER).find(request)
+            return None if found is None else refuse_placeholder(found)
+        if current().OBSERVE_ONLY:
+            with lend_request(request, seen):
+                found = find(seen)
         else:
-            with lend_request(request, seen) if current().OBSERVE_ONLY else lend_body(request, seen):
-                found = find(request if seen is None else seen)
+            found = lend(request, seen, find, seen)
         return None if found is None else check_sent_key(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
@@ -92,7 +96,7 @@ def age_on_arrival(request: HttpRequest, key: str, policy: ResolvedPolicy) -> fl
 
 def read_content(
     request: HttpRequest,
-    find_user: Callable[[], str | None],
+    user: str | Callable[[], str | None],
     args: Iterable[Any],
     kwargs: Mapping[str, Any],
     policy: ResolvedPolicy,
@@ -107,8 +111,9 @@ def read_content(
 
     What is skipped chooses a format or a version of the same response, so a retry may change it.
 
+    :param user: the name of the user if it is known already, or a function that finds it.
     :param args: the positional arguments of the view, and ``kwargs`` the others.
-    :param seen: the request of another framework around ``request``, if ``find_user`` asks that one.
+    :param seen: the request of another framework around ``request``, if ``user`` asks that one.
     :param skip_arguments: the names of arguments of the view to skip.
     :param skip_parameters: the names of parameters in the query string to skip.
     :param suffix: the format to skip in the path, such as ``.json``.
@@ -117,8 +122,8 @@ def read_content(
     method = " ".join([request.method or "", *read_method_overrides(request)])
     body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
-    with lend_body(request, request if seen is None else seen):  # A lazy authentication may parse the body only now.
-        principal = find_user() or ""
+    # A lazy authentication may parse the body only now.
+    principal = user if isinstance(user, str) else lend(request, seen, user) or ""
     return Content(
         method=method,
         body=body,
@@ -154,7 +159,7 @@ def _read_query(request: HttpRequest) -> str:
 def remove_parameters(query: str, names: Collection[str | None]) -> str:
     """Return a query string without the parameters of these names."""
     # A view may read unescaped bytes differently than the same bytes escaped, so they are not escaped here.
-    if not names or not query.isascii():
+    if not any(names) or not query.isascii():
         return query
     pairs = parse_qsl(query, keep_blank_values=True, errors="surrogateescape")
     kept = [(name, value) for name, value in pairs if name not in names]
@@ -172,7 +177,7 @@ def _read_url(
     positional = {str(position): value for position, value in enumerate(args)}
     found = arguments_as_text({**positional, **kwargs}, skip_arguments)
     found["the path"] = path  # no argument has a name with spaces
-    if site := getattr(settings, "SITE_ID", None):
+    if site := getattr(settings, "SITE_ID", None):  # Not cached: a middleware may set it for each request.
         # Each site of django.contrib.sites may have servers of its own, and share the database with the others.
         found["the site"] = str(site)
     if schema := schema_of_tenant():
@@ -195,14 +200,13 @@ def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str
     """Return the path as the server received it, since a middleware may have changed that of the request."""
     urlconf = get_urlconf() or settings.ROOT_URLCONF
     # A retry may leave out a suffix. What looks like the version may be the last digit of an id, so its place counts.
-    path = _skip(_skip(_remove_language(request, urlconf), suffix).rstrip(f"/{_SKIPPED}"), version)
+    path = _remove_language(request, urlconf)
+    path = (path.replace(suffix, _SKIPPED, 1) if suffix else path).rstrip(f"/{_SKIPPED}")
+    if version:
+        path = path.replace(str(version), _SKIPPED, 1)  # A converter may have made a number of it.
     # A host may have URL patterns of its own, to which the same path means something else.
     own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or as_text(urlconf)
     return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}"
-
-
-def _skip(path: str, part: object) -> str:
-    return path.replace(str(part), _SKIPPED, 1) if part else path  # A converter may have made a number of it.
 
 
 def _remove_language(request: HttpRequest, urlconf: Any) -> str:

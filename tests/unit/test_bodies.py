@@ -27,8 +27,8 @@ from rest_framework.request import Request
 from django_idempotency import FingerprintRules
 from django_idempotency.core.errors import MalformedBody
 from django_idempotency.core.fingerprint import Content, EmptyBody, JsonBody, MultipartBody, OpaqueBody, fingerprint
-from django_idempotency.http import bodies
-from django_idempotency.http.bodies import keep_readable, lend_body, lend_request, read_body
+from django_idempotency.http.bodies import keep_readable, lend, lend_request, read_body
+from django_idempotency.internals.django import streams
 from tests.support.multipart import multipart
 
 FORM = "application/x-www-form-urlencoded"
@@ -69,10 +69,11 @@ def class_of_only(file):
 
 
 @pytest.mark.wide
-def test_so_is_one_that_breaks_off(monkeypatch):
+def test_so_is_one_that_breaks_off(monkeypatch, settings):
     file, request = io.BytesIO(), post(b"0123456789", "application/octet-stream")
     request._stream = LimitedStream(io.BytesIO(b"01234"), 10)
-    monkeypatch.setattr(bodies, "_KeptBody", class_of_only(file))
+    settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1
+    monkeypatch.setattr(streams, "_LargeBody", class_of_only(file))
     with pytest.raises(MalformedBody):
         read_body(request)
     assert file.closed
@@ -80,9 +81,10 @@ def test_so_is_one_that_breaks_off(monkeypatch):
 
 @pytest.mark.wide
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a device that is always full")
-def test_so_is_one_that_fills_the_disk(monkeypatch):
+def test_so_is_one_that_fills_the_disk(monkeypatch, settings):
     file = Path("/dev/full").open("wb")  # noqa: SIM115 - The package must close it.
-    monkeypatch.setattr(bodies, "_KeptBody", class_of_only(file))
+    settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1
+    monkeypatch.setattr(streams, "_LargeBody", class_of_only(file))
     with pytest.raises(RuntimeError, match="could not be kept"):
         read_body(post(b"less than its buffer holds", "application/octet-stream"))
     assert file.closed
@@ -320,8 +322,7 @@ def test_a_scope_gets_the_body_that_a_copy_of_the_request_has_read():
     request = post(b"[1, 2]")
     keep_readable(request)
     copy.copy(request).read()
-    with lend_body(request, request):
-        assert request.read() == b"[1, 2]"
+    assert lend(request, request, request.read) == b"[1, 2]"
 
 
 def test_a_copy_of_the_request_may_read_the_body_first():
@@ -487,8 +488,8 @@ def test_a_form_that_was_parsed_does_not_look_unread():
     request = upload(files=[("page", b"content")])
     keep_readable(request)
     assert request.FILES
-    with lend_body(request, request), pytest.raises(RawPostDataException):
-        assert request.body
+    with pytest.raises(RawPostDataException):
+        lend(request, request, lambda: request.body)
     read_body(request)
     with pytest.raises(RawPostDataException):
         assert request.body

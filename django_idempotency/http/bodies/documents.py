@@ -1,0 +1,72 @@
+"""Read JSON and URL-encoded forms, which are compared by their values."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from functools import partial
+from typing import Any
+from urllib.parse import parse_qsl
+
+from django.conf import settings
+
+from ...core.errors import MalformedBody
+from ...core.fingerprint import (
+    FORM,
+    Body,
+    FormBody,
+    JsonBody,
+    MediaType,
+    OpaqueBody,
+    digest_stream,
+    is_json,
+    looks_like_json,
+)
+from ...core.nesting import MAX_DEPTH, is_too_deep
+
+_LARGEST_FORM = 1024 * 1024
+"""The size of the largest form that is parsed here if no rule names a field. Of a larger one, the bytes are compared:
+the view parses it too, and twice would take too long."""
+
+_LARGEST_JSON = 256 * 1024
+"""The same for JSON, whose numbers are compared exactly. That takes up to twenty times as long as the view's parser."""
+
+_CHUNK = 64 * 1024
+
+
+def read_document(content_type: str, file: Any, size: int, media_type: MediaType, *, needs_fields: bool) -> Body | None:
+    """Return JSON or a URL-encoded form. None if only its bytes can be compared, or it is too large to be parsed."""
+    is_form = content_type == FORM
+    if not is_form and not is_json(content_type):
+        return None
+    if not is_form and size > MAX_DEPTH:  # Each level takes a byte.
+        _refuse_deep_json(file)
+    is_large = size > (_LARGEST_FORM if is_form else _LARGEST_JSON)
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    if is_large and not (needs_fields and (limit is None or size <= limit)):
+        return None
+    body = _parse_form(file.read(), media_type) if is_form else JsonBody(file.read(), media_type)
+    return replace(body, unparsed=OpaqueBody(digest_stream(file), media_type)) if body and is_large else body
+
+
+def _refuse_deep_json(file: Any) -> None:
+    """:raises MalformedBody: the parser of the view would fail with a 500, which invites retries."""
+    is_plain = re.match(rb"\s*[\[{][\s -~]", file.read(_CHUNK))  # not packed, encrypted or in UTF-16
+    file.seek(0)
+    is_refused = is_plain and is_too_deep(iter(partial(file.read, _CHUNK), b""))
+    file.seek(0)
+    if is_refused:
+        raise MalformedBody(f"its JSON is nested more than {MAX_DEPTH} levels deep; send a flatter document")
+
+
+def _parse_form(raw: bytes, media_type: MediaType) -> FormBody | None:
+    # Django decodes unescaped bytes differently than the same bytes escaped. With white space, it may be any text.
+    if re.search(rb"[^!-~]", raw) or looks_like_json(raw):
+        return None
+    try:
+        # Latin-1 keeps each byte. UTF-8 would replace invalid bytes, and different forms would look the same.
+        limit = settings.DATA_UPLOAD_MAX_NUMBER_FIELDS
+        fields = parse_qsl(raw.decode(), keep_blank_values=True, encoding="latin-1", max_num_fields=limit)
+    except ValueError:
+        return None
+    return FormBody(tuple(fields), media_type)

@@ -1,0 +1,45 @@
+"""What the headers of a request say about its bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from django.http import HttpRequest
+from django.utils.encoding import force_str
+
+from ...core.fingerprint import (
+    MediaType,
+)
+
+CONTENT_HEADERS = (
+    "HTTP_CONTENT_DISPOSITION",
+    "HTTP_CONTENT_ENCODING",
+    "HTTP_CONTENT_LANGUAGE",
+    "HTTP_CONTENT_RANGE",
+    "HTTP_HX_PROMPT",
+    "HTTP_HX_SOURCE",
+    "HTTP_HX_TRIGGER",
+    "HTTP_HX_TRIGGER_NAME",
+    "HTTP_SOAPACTION",
+    "HTTP_UPLOAD_CONCAT",
+    "HTTP_UPLOAD_LENGTH",
+    "HTTP_UPLOAD_METADATA",
+    "HTTP_UPLOAD_OFFSET",
+    "HTTP_X_UP_VALIDATE",
+)
+"""These headers say what the bytes are, such as a part of a file, or which file will follow (tus.io). Or they belong to
+the bytes, such as what somebody has clicked or entered (htmx.org), or that a form is only validated (unpoly.com). With
+other values the body is another one."""
+
+
+def read_media_type(request: HttpRequest) -> MediaType:
+    headers = [(name, request.META[name]) for name in CONTENT_HEADERS if name in request.META]
+    return (*normalize_media_type(request.content_type, request.content_params), *headers)
+
+
+def normalize_media_type(name: str | None, parameters: Mapping[str, str | bytes] | None) -> MediaType:
+    """Return a media type without what a retry may change: the boundary, and a charset that is the default."""
+    # The parameters of a request are text, and those of a file are bytes.
+    given = sorted((key, force_str(value, "latin-1")) for key, value in (parameters or {}).items() if key != "boundary")
+    defaults = {("charset", "utf-8"), ("charset", "utf8")}  # Many clients write the second one.
+    return (("", (name or "").lower()), *(pair for pair in given if (pair[0], pair[1].lower()) not in defaults))

@@ -1,0 +1,106 @@
+"""Notice that a part of a body is missing. Some servers end it without an error if the connection breaks.
+
+Django takes that part for the whole. Only its stream knows how many bytes have come.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+from contextlib import suppress
+from gzip import GzipFile
+from math import inf
+from tempfile import SpooledTemporaryFile
+from typing import Any
+
+from django.core.handlers.asgi import ASGIRequest
+from django.core.handlers.wsgi import LimitedStream
+from django.http import HttpRequest
+
+from ...core.errors import MalformedBody
+from ...core.fingerprint import (
+    FORM,
+    MULTIPART,
+    is_json,
+)
+from .requests import is_parsed_from_stream
+
+BROKEN_OFF = "the connection ended before it was complete"
+
+_MOST_BUFFERED = 256 * 1024
+"""After a connection was reset, a server such as gunicorn still returns the bytes in its buffer."""
+
+
+def has_broken_off(request: HttpRequest) -> bool:
+    """Return ``True`` if an earlier read of the whole body has failed, ``False`` otherwise.
+
+    Django's protection against CSRF swallows that error, and the body looks empty or consumed afterwards.
+    """
+    stream = getattr(request, "_stream", None)
+    # request.body closes the stream of the server even if it fails.
+    return isinstance(stream, LimitedStream) and stream.closed and _is_short_so_far(request, stream)
+
+
+def refuse_partial_form(request: Any) -> None:
+    """:raises MalformedBody: Django has read a form, and has taken a part for the whole."""
+    if getattr(request, "_body", None) is not None:
+        # An unpacked form can be shorter than Content-Length.
+        is_plain_form = request.content_type in (FORM, MULTIPART) and "HTTP_CONTENT_ENCODING" not in request.META
+        is_partial = is_plain_form and is_cut_off(request)
+    else:
+        is_partial = is_parsed_from_stream(request) and ends_early(request, getattr(request, "_stream", None))
+    if is_partial:
+        raise MalformedBody(BROKEN_OFF)
+
+
+def is_cut_off(request: Any) -> bool:
+    """Return ``True`` if ``request.body`` has only a part of what the client wanted to send, ``False`` otherwise."""
+    stream: Any = getattr(request, "_stream", None)
+    length = read_length(request) or 0
+    # A middleware that has unpacked the body may have put its length there.
+    if not isinstance(stream, io.BytesIO) or len(stream.getvalue()) >= length or len(request.body) == length:
+        return False
+    # A middleware may have replaced the stream too, and left the length. Most do so with JSON, which shows its end.
+    if is_json(request.content_type or ""):
+        with suppress(ValueError, RecursionError):
+            json.loads(request.body)
+            return False
+    return True
+
+
+def ends_early(request: HttpRequest, stream: Any) -> bool:
+    """Return ``True`` if the stream ends before the body is complete, ``False`` otherwise. This may read on in it."""
+    if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
+        return measure(stream) < find_least_length(request, stream)
+    # Not to its end: an upload handler may have refused the rest, which can be huge.
+    has_ended = _is_short_so_far(request, stream) and len(request.read(_MOST_BUFFERED)) < _MOST_BUFFERED
+    return has_ended and _is_short_so_far(request, stream)
+
+
+def measure(file: Any) -> int:
+    """Return the size of a file, and keep the position in it."""
+    place = file.tell()
+    file.seek(0, io.SEEK_END)
+    size: int = file.tell()
+    file.seek(place)
+    return size
+
+
+def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
+    """Return ``True`` if the stream of the server has given less than a complete body, ``False`` otherwise."""
+    return getattr(stream, "_pos", inf) < find_least_length(request, stream)
+
+
+def find_least_length(request: HttpRequest, stream: Any) -> int:
+    """Return how many bytes a complete body has at least. A middleware may have wrapped the stream of Django."""
+    length = read_length(request) or 0
+    if isinstance(limit := getattr(stream, "limit", None), int) and limit <= length:
+        return limit  # A larger one may be only the most that the project allows.
+    # Unpacked or decrypted bodies can be shorter than Content-Length. If gzip or JSON is cut off, it fails to parse.
+    is_packed = isinstance(stream, GzipFile) or "HTTP_CONTENT_ENCODING" in request.META
+    return 0 if is_packed or is_json(request.content_type or "") else length
+
+
+def read_length(request: HttpRequest) -> int | None:
+    length = str(request.META.get("CONTENT_LENGTH") or "")  # A middleware may have put a number there.
+    return int(length) if length.isdecimal() else None

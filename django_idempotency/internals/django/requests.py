@@ -1,0 +1,57 @@
+"""What has been read from a request so far. Each public way to ask would read the body, or authenticate."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from django.core.files.uploadedfile import InMemoryUploadedFile, TemporaryUploadedFile
+from django.http import HttpRequest
+from django.utils.datastructures import MultiValueDict
+
+from ...core.fingerprint import (
+    MULTIPART,
+)
+
+_KEPT_UPLOADS = (InMemoryUploadedFile, TemporaryUploadedFile)
+"""A file of another class may be in a remote storage, and be downloaded as soon as it is used."""
+
+
+def kept_body(request: HttpRequest) -> Any:
+    """Return ``request.body`` if it has been read, or None. A middleware may have replaced it, also by a text."""
+    return getattr(request, "_body", None)
+
+
+def parsed_form(request: HttpRequest) -> Any:
+    """Return ``request.POST`` if it has been parsed, or None."""
+    return getattr(request, "_post", None)
+
+
+def has_form(request: HttpRequest) -> bool:
+    """Return ``True`` if fields or files have been parsed already, ``False`` otherwise."""
+    parsed = (vars(request).get(name) for name in ("_post", "_files"))
+    # The REST framework keeps a raw upload in a plain dictionary.
+    return any(each and isinstance(each, MultiValueDict) for each in parsed)
+
+
+def is_parsed_from_stream(request: Any) -> bool:
+    """Return ``True`` if a form has consumed the stream. If that looked unread, others would parse it again."""
+    return getattr(request, "_read_started", False) and request.content_type == MULTIPART and hasattr(request, "_post")
+
+
+def find_uploads(*requests: Any) -> Iterator[Any]:
+    """Yield the files that have been parsed from the body, and are still open."""
+    for files in [vars(each).get("_files") for each in requests]:
+        # A form has a list for each name. The REST framework keeps a raw upload in a plain dictionary.
+        for value in dict.values(files) if isinstance(files, dict) else ():
+            uploads = value if isinstance(value, list) else [value]
+            yield from (each for each in uploads if isinstance(each, _KEPT_UPLOADS) and each.seekable())
+
+
+def would_authenticate(request: Any, wanted: str) -> bool:
+    """Return ``True`` if the REST framework would authenticate, and replace a user that a view has set.
+
+    :param wanted: what would be asked for, "auth" or "authenticator".
+    """
+    known = getattr(request, "__dict__", {})
+    return "_user" in known and "_request" in known and f"_{wanted}" not in known

@@ -1,0 +1,267 @@
+"""Let the body of a request be read more than once: by authentication, for the fingerprint, and by the view.
+
+Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``seen`` is the
+request that the project's code gets. That of the REST framework may have a stream of its own.
+"""
+
+from __future__ import annotations
+
+import io
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from tempfile import SpooledTemporaryFile
+from typing import Any, TypeVar
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.core.handlers.wsgi import LimitedStream
+from django.http import HttpRequest, UnreadablePostError
+from django.utils.functional import cached_property
+
+from ...core.contexts import contextmanager
+from ...core.errors import MalformedKey, without_arguments
+from .lengths import BROKEN_OFF, ends_early, find_least_length, has_broken_off, is_cut_off, read_length
+from .requests import find_uploads, is_parsed_from_stream
+
+_T = TypeVar("_T")
+
+_CHUNK = 64 * 1024
+
+
+_FILES = (io.BytesIO, SpooledTemporaryFile, io.BufferedRandom)
+"""The streams that can be rewound. A GzipFile around the stream of the server claims to be seekable too."""
+
+
+class _SmallBody(io.BytesIO):
+    """A kept body that is known to be small. Any other BytesIO is what ``request.body`` has left."""
+
+
+class _LargeBody(SpooledTemporaryFile[bytes]):
+    """A kept body that may go to disk. It is closed with this object, if nobody closes the request."""
+
+    def __del__(self) -> None:
+        self.close()
+
+
+_KEPT = (_SmallBody, _LargeBody)
+
+
+class _UnreadBody:
+    """Takes the place of the server's stream. The first read replaces it by a file that has the whole body."""
+
+    def __init__(self, request: HttpRequest, source: Any) -> None:
+        self._request: Any = request
+        self.source = source
+
+    @cached_property  # Before Python 3.12, that of functools would let all uploads wait for one lock.
+    def file(self) -> Any:
+        """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
+        # To Django, 0 means that all bodies go to disk. To Python, it means that none does.
+        in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
+        is_small = type(self.source) is LimitedStream and self.source.limit <= min(in_memory, _CHUNK)
+        file = _SmallBody() if is_small else _LargeBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
+        before, self._request._stream = self._request._stream, self.source
+        was_started = getattr(self._request, "_read_started", False)
+        try:
+            self._copy_to(file)
+        except BaseException:
+            # The traceback would keep the file on the disk. On a full disk, close() raises but frees the space.
+            with suppress(OSError):
+                file.close()
+            raise
+        # Some views read this stream themselves. Without a Content-Length, Django has left all bytes in it.
+        if file.tell() and "wsgi.input" in self._request.META:
+            self._request.META["wsgi.input"] = file
+        file.seek(0)
+        # A view may have put a wrapper around this object, such as to unpack gzip. It goes on reading through that.
+        self._request._stream = file if before is self else before
+        # Code that reads the stream directly may put its bytes back. If they looked read, the view would get no data.
+        self._request._read_started = was_started
+        if not is_small:
+            self._request.close = partial(_close_both, file, self._request.close)
+        return file
+
+    def _copy_to(self, file: Any) -> None:
+        try:
+            shutil.copyfileobj(self._request, file, _CHUNK)
+            file.flush()  # The disk may have no room for the last bytes.
+            # If the connection broke, some servers end the body without an error.
+            if file.tell() < find_least_length(self._request, self.source):
+                raise UnreadablePostError("The connection ended before the body was complete.")  # noqa: TRY301
+        except UnreadablePostError as error:
+            if isinstance(self.source, LimitedStream):
+                self.source.close()  # as request.body would, which has_broken_off relies on
+            raise without_arguments(error) from error.__cause__
+        except OSError as error:  # Django would take it for a broken connection, and blame the client.
+            raise RuntimeError("The body could not be kept in a temporary file.") from without_arguments(error)
+
+    def seekable(self) -> bool:
+        return False  # From 6.1 on, Django asks before it reads.
+
+    def read(self, *size: int | None) -> Any:
+        return self.file.read(*size)
+
+    def readline(self, *size: int | None) -> Any:
+        return self.file.readline(*size)
+
+    def close(self) -> None:
+        """Leave the file open: only a copy of the request closes this object, and the original needs the file."""
+
+
+def _close_both(file: Any, close_request: Callable[[], None]) -> None:
+    file.close()
+    close_request()
+
+
+def keep_readable(request: HttpRequest) -> None:
+    """Let the body be read more than once from now on. This reads nothing yet."""
+    stream = getattr(request, "_stream", None)
+    is_kept = stream is None or isinstance(stream, (_UnreadBody, *_FILES))
+    if not is_kept and not _is_started(request):
+        unread: Any = _UnreadBody(request, stream)
+        request._stream = unread
+
+
+def _is_started(request: HttpRequest) -> bool:
+    """Return ``True`` if the body has been read, also directly from the stream or by a copy of the request."""
+    kept = request.META.get("wsgi.input")
+    is_moved = isinstance(kept, _KEPT) and (kept.closed or kept.tell() > 0)
+    return is_moved or getattr(request, "_read_started", False)
+
+
+def stop_keeping(request: HttpRequest) -> None:
+    """Give the stream of the server back if nothing has read it. A view without a claim may want only its beginning."""
+    if isinstance(stream := getattr(request, "_stream", None), _UnreadBody):
+        request._stream = stream.source
+
+
+def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
+    """Call ``read`` with a file that has the whole body, and leave that to the view. None if the stream is consumed.
+
+    :raises UnreadablePostError: a part of the body is missing.
+    """
+    if getattr(request, "_body", None) is not None:
+        if is_cut_off(request):
+            raise UnreadablePostError(BROKEN_OFF)
+        if not _has_stand_in(request):  # A middleware may have replaced the body, for example to decrypt it.
+            return read(io.BytesIO(request._body.encode() if isinstance(request._body, str) else request._body))
+    keep_readable(request)
+    stream: Any = getattr(request, "_stream", io.BytesIO())
+    is_parsed = is_parsed_from_stream(request)
+    if isinstance(stream, _UnreadBody):
+        stream = stream.file
+    elif not isinstance(stream, _FILES) and isinstance(sent := request.META.get("wsgi.input"), _KEPT):
+        # A permission may have read through a wrapper, which cannot be rewound. So the bytes behind it are compared.
+        place, found = sent.tell(), read(sent)
+        sent.seek(place)
+        return found
+    elif ends_early(request, stream):  # Django may have parsed the form, as its protection against CSRF does.
+        raise UnreadablePostError(BROKEN_OFF)
+    elif not isinstance(stream, _FILES):
+        return None
+    found = read(stream)
+    stream.seek(0)
+    request._read_started = is_parsed
+    return found
+
+
+def _has_stand_in(request: Any) -> bool:
+    """Return ``True`` if a middleware has left a large ``request.body`` empty. The REST framework reads the stream."""
+    stream = getattr(request, "_stream", None)
+    is_kept = isinstance(stream, _SmallBody | SpooledTemporaryFile | io.BufferedRandom)
+    return bool(
+        not request._body and read_length(request) and (is_kept or not getattr(request, "_read_started", False))
+    )
+
+
+def lend(request: HttpRequest, seen: Any, function: Callable[..., _T], *args: Any) -> _T:
+    """Call code of the project, which may read the body. The view can read it as if nobody had.
+
+    :raises UnreadablePostError: the connection has broken during an earlier read.
+    """
+    if has_broken_off(request):
+        raise UnreadablePostError(BROKEN_OFF)
+    keep_readable(request)
+    is_parsed = is_parsed_from_stream(request)
+    _rewind(request, is_parsed=is_parsed)  # A permission may have read the body before.
+    found = function(*args)
+    _rewind(request, is_parsed=is_parsed)
+    _rewind_own(request, seen)
+    return found
+
+
+@contextmanager
+def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
+    """Let the code inside read the request. The view gets it as if nobody had, even if that code fails.
+
+    :param seen: the request of another framework around ``request``, or None. It remembers what it has parsed, and
+        that nothing could be parsed.
+    :raises ValueError: the code inside has raised another exception than MalformedKey, and no part of the body is lost.
+    """
+    keep_readable(request)
+    unread = vars(request).get("_stream")
+    # Iterators, because reports of errors would show a dictionary with all cookies and headers.
+    before = [(each, iter(vars(each).copy().items())) for each in (request, seen) if each is not None]
+    try:
+        yield
+    except MalformedKey:
+        raise
+    except Exception as error:
+        if isinstance(unread, _UnreadBody) and vars(request)["_stream"] is unread.source:
+            raise  # The body could not be kept. The view would take the rest for the whole.
+        raise ValueError from error
+    finally:
+        # The first read has replaced the stream by a file with the whole body.
+        kept = {name: value for name, value in vars(request).items() if name in ("_stream", "close")}
+        for each, attributes in before:
+            vars(each).clear()
+            vars(each).update(attributes)
+        vars(request).update(kept)
+        if isinstance(kept.get("_stream"), _FILES):
+            kept["_stream"].seek(0)
+        _rewind_own(request, seen)
+
+
+def _rewind(request: Any, *, is_parsed: bool) -> None:
+    if isinstance(getattr(request, "_stream", None), _FILES) and _is_started(request):
+        if request._stream.closed:
+            raise ImproperlyConfigured(
+                "The request body was closed before it could be compared. Look for a parser that closes its stream, as "
+                "xml.sax does, and let it parse io.BytesIO(stream.read()) instead."
+            )
+        request._stream.seek(0)
+        # The REST framework must go on reading request.body, which a middleware may have replaced.
+        request._read_started = is_parsed or hasattr(request, "_body")
+
+
+def _rewind_own(request: HttpRequest, seen: Any) -> None:
+    """Rewind the stream that the REST framework makes of ``request.body``. A parser may have closed it."""
+    own = None if seen is request else getattr(seen, "_stream", None)
+    if isinstance(own, io.BytesIO) and not own.closed:
+        own.seek(0)
+
+
+class Bookmark:
+    """The position in the body, and in each uploaded file.
+
+    The view may go on where code in front of it has stopped, such as after the first line, or in a lazy parser of CSV.
+    """
+
+    def __init__(self, request: Any, seen: Any) -> None:
+        self._request, self._seen = request, seen
+        self._in_uploads = {upload: upload.tell() for upload in find_uploads(request, seen)}
+        self._in_streams = [
+            (each, each.tell())
+            for each in (vars(request).get("_stream"), vars(seen).get("_stream"))
+            if isinstance(each, _FILES) and not each.closed and each.tell() and not is_parsed_from_stream(request)
+        ]
+
+    def restore(self) -> None:
+        for upload in find_uploads(self._request, self._seen):  # The key may be the hash of a file.
+            upload.seek(self._in_uploads.get(upload, 0))
+        for stream, place in self._in_streams:
+            if not stream.closed:
+                stream.seek(place)
+            self._request._read_started = True  # Otherwise, request.body would silently be the rest.
