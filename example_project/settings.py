@@ -11,7 +11,7 @@ import environ
 
 from django_idempotency.schedules import beat_schedule
 
-from .postgres import database_url
+from .demo.postgres import database_url
 
 BASE_DIR = Path(__file__).resolve().parent
 

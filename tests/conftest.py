@@ -1,7 +1,7 @@
 """What every test can use, which tests a run has, and what it says of itself.
 
 The settings choose the database, on their first use: DATABASE_URL, else a PostgreSQL of this run's own
-(example_project/postgres.py). Nothing here skips a test because a server is missing: one that was asked for
+(example_project/demo/postgres.py). Nothing here skips a test because a server is missing: one that was asked for
 and does not answer ends the run before the first test.
 """
 

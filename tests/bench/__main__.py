@@ -12,7 +12,7 @@ import argparse
 import sys
 from collections.abc import Iterator
 
-from example_project.serving import ApiServer
+from example_project.demo.serving import ApiServer
 
 from .command import run
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from example_project.postgres import database_url
+from example_project.demo.postgres import database_url
 
 from .database import database
 

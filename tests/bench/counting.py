@@ -15,7 +15,7 @@ from django.http import HttpRequest, HttpResponse
 
 from django_idempotency.monitoring import counting, prometheus
 from django_idempotency.signals import counted
-from example_project.serving import ApiServer
+from example_project.demo.serving import ApiServer
 
 from . import processor
 from .load import exchange, send

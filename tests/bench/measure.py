@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from example_project.serving import ApiServer
+from example_project.demo.serving import ApiServer
 
 from . import processor
 from .load import Block, Clients

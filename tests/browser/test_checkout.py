@@ -13,9 +13,9 @@ from django.db import connection
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.keys import Keys
 
-from example_project.checkout.network import checkout
-from example_project.client import send
-from example_project.processor import ProcessorServer
+from example_project.demo.checkout.network import checkout
+from example_project.demo.client import send
+from example_project.demo.processor import ProcessorServer
 from tests.support.browser import browsing
 from tests.support.commits import delete_everything
 from tests.support.servers import url_of_tests

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from django_idempotency.models import IdempotencyKey
+from example_project.demo.processor import Fault
 from example_project.payments.models import StagedJob
-from example_project.processor import Fault
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass
 from tests.support.waiting import eventually
 

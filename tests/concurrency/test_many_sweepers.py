@@ -10,9 +10,9 @@ import pytest
 from django_idempotency.core.keys import record_id
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
+from example_project.demo.processor import Fault
 from example_project.payments import processor as client
 from example_project.payments.models import Account, CardPayment, LedgerEntry, Transfer
-from example_project.processor import Fault
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record
 from tests.support.processors import control, processor, shared_processor
 from tests.support.servers import url_of_tests

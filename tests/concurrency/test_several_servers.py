@@ -21,7 +21,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.routers import KeyRouter
-from example_project.postgres import (
+from example_project.demo.postgres import (
     FAST_SETTINGS,
     SETTINGS,
     _as_server_user,

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from example_project.client import Request
+from example_project.demo.client import Request
 from example_project.payments.models import Transfer
 from tests.support.async_urls import HALVES, WAYS
 from tests.support.calls import call, wire_format

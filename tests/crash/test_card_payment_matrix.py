@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from django_idempotency.models import IdempotencyKey
-from example_project.processor import Fault, Planned
+from example_project.demo.processor import Fault, Planned
 from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.shops import PLACES, assert_one_key, assert_told_the_truth, in_flight, shop
 

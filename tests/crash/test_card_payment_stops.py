@@ -9,8 +9,8 @@ import signal
 import pytest
 
 from django_idempotency.models import IdempotencyKey
+from example_project.demo.processor import Fault
 from example_project.payments.models import CardPayment, LedgerEntry, StagedJob
-from example_project.processor import Fault
 from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.shops import assert_told_the_truth, in_flight, shop
 from tests.support.waiting import eventually

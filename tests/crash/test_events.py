@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from example_project.client import Request
+from example_project.demo.client import Request
 from example_project.payments.models import Transfer
 from tests.support.calls import call
 from tests.support.crowds import Crowd

@@ -10,7 +10,7 @@ import pytest
 from django.db import connection
 
 from django_idempotency import IdempotencyMode
-from example_project.faultproxy import Fault, FaultProxy
+from example_project.demo.faultproxy import Fault, FaultProxy
 from tests.support.calls import call, wire_format
 from tests.support.leases import states
 from tests.support.modes import TRANSACTIONAL

@@ -13,7 +13,7 @@ import pytest
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
-from example_project.faultproxy import Fault, FaultProxy
+from example_project.demo.faultproxy import Fault, FaultProxy
 from tests.support.calls import call
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
 from tests.support.leases import let_leases_lapse

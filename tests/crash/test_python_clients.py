@@ -7,7 +7,7 @@ from uuid import uuid4
 
 import pytest
 
-from example_project.faultproxy import Fault, FaultProxy
+from example_project.demo.faultproxy import Fault, FaultProxy
 from example_project.payments.models import Charge
 from tests.support.recipes import find_recipe
 from tests.support.servers import served

@@ -25,9 +25,9 @@ from django_idempotency.retention import coverage
 from django_idempotency.retention.partitions import list_partitions
 from django_idempotency.retention.rules import Attachment
 from django_idempotency.storage.connecting import own_connection
-from example_project.client import Request
+from example_project.demo.client import Request
+from example_project.demo.processor import Fault, Planned
 from example_project.payments.models import CardPayment, Charge, Transfer
-from example_project.processor import Fault, Planned
 from tests.support.calls import call
 from tests.support.leases import states
 from tests.support.modes import TRANSACTIONAL

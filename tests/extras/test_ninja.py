@@ -35,7 +35,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body
 from django_idempotency.ninja import idempotent
 from django_idempotency.scopes import GENERIC, by_user
-from example_project.client import Request
+from example_project.demo.client import Request
 from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.scenarios.table import TABLE, answers

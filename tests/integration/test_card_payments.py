@@ -28,13 +28,13 @@ from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, operation
 from django_idempotency.signals import RequestOutcome
+from example_project.demo.processor import Fault
 from example_project.payments import cards, jobs, operations, processor as client
 from example_project.payments.factories import SubscriptionFactory
 from example_project.payments.models import CardPayment, StagedJob
 from example_project.payments.operations import card_payment
 from example_project.payments.serializers import CardPaymentSerializer
 from example_project.payments.services import NotPossible
-from example_project.processor import Fault
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
 from tests.support.commits import delete_everything
 from tests.support.records import count

@@ -11,7 +11,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from example_project.postgres import PostgresServer, PostgresUnavailable
+from example_project.demo.postgres import PostgresServer, PostgresUnavailable
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.full
@@ -43,7 +43,7 @@ def test_both_versions_start_side_by_side_for_who_has_the_password_and_leave_not
 
 
 def test_it_ends_with_its_owner_even_by_sigkill():
-    script = "from example_project.postgres import database_url; print(database_url(), flush=True); input()"
+    script = "from example_project.demo.postgres import database_url; print(database_url(), flush=True); input()"
     environment = {name: value for name, value in os.environ.items() if name != "DATABASE_URL"}
     owner = subprocess.Popen(
         [sys.executable, "-c", script],

@@ -14,8 +14,8 @@ import httpx
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 
+from example_project.demo.processor import Fault, Planned, ProcessorServer
 from example_project.payments import processor as client
-from example_project.processor import Fault, Planned, ProcessorServer
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.full
@@ -204,7 +204,7 @@ def test_killed_with_a_charge_in_hand_it_comes_back_with_what_it_had(settings, o
 
 def test_it_ends_with_its_owner_even_by_sigkill(tmp_path):
     script = (
-        "import sys; from pathlib import Path; from example_project.processor import ProcessorServer\n"
+        "import sys; from pathlib import Path; from example_project.demo.processor import ProcessorServer\n"
         "with ProcessorServer(Path(sys.argv[1])) as server: print(server.address[1], flush=True); input()"
     )
     arguments = [sys.executable, "-c", script, tmp_path / "processor.sqlite3"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from example_project.postgres import (
+from example_project.demo.postgres import (
     FAST_SETTINGS,
     SETTINGS,
     PostgresServer,

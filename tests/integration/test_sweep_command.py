@@ -26,7 +26,7 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import Answer, Op, operation
 from django_idempotency.recovery import sweeping
-from example_project.processor import Fault
+from example_project.demo.processor import Fault
 from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.keys import Keys, new_claim
 from tests.support.outside import held, lapse, takes_no_keys

@@ -8,7 +8,7 @@ import json
 from django.test import Client
 from django.utils.datastructures import CaseInsensitiveMapping
 
-from example_project.client import Answer, Request
+from example_project.demo.client import Answer, Request
 
 
 def call(address: tuple[str, int], request: Request, *, token: str) -> Answer:

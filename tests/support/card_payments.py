@@ -11,11 +11,11 @@ from rest_framework.test import APIClient
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import sweeping
-from example_project.client import Request
+from example_project.demo.client import Request
+from example_project.demo.processor import ProcessorControl
 from example_project.payments import ledger
 from example_project.payments.factories import AccountFactory, TokenFactory
 from example_project.payments.models import Account, CardPayment, StagedJob
-from example_project.processor import ProcessorControl
 
 
 class CardPayer:

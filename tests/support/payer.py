@@ -8,7 +8,7 @@ from uuid import uuid4
 from django.db.models import Q
 
 from django_idempotency import IdempotencyMode
-from example_project.client import Request
+from example_project.demo.client import Request
 from example_project.payments.factories import AccountFactory, TokenFactory
 from example_project.payments.models import Charge, Transfer
 

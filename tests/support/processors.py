@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from example_project.processor import ProcessorServer
+from example_project.demo.processor import ProcessorServer
 
 
 @pytest.fixture(scope="module")

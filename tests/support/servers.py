@@ -9,7 +9,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 from django.db import connection
 
-from example_project.serving import ApiServer
+from example_project.demo.serving import ApiServer
 
 ONE_REQUEST_A_PROCESS = {"GUNICORN_CMD_ARGS": "--worker-class sync"}
 """With ``threads=1``: what happens to a process then happens to one request."""

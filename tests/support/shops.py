@@ -13,9 +13,9 @@ from pathlib import Path
 from django_idempotency.failpoints import OF_A_REQUEST, OF_A_SWEEPER, OF_AN_OPERATION
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
-from example_project.client import Answer
-from example_project.processor import ProcessorControl, ProcessorServer
-from example_project.serving import ApiServer
+from example_project.demo.client import Answer
+from example_project.demo.processor import ProcessorControl, ProcessorServer
+from example_project.demo.serving import ApiServer
 
 from .calls import call
 from .card_payments import CardPayer, assert_consistent, let_time_pass

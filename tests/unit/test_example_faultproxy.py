@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from example_project.faultproxy import Fault, FaultProxy
+from example_project.demo.faultproxy import Fault, FaultProxy
 
 pytestmark = pytest.mark.full
 

@@ -53,19 +53,21 @@ def main() -> int:
 
 def _tell(processor: ProcessorServer, story: Story) -> int:
     # Not before: the scenes know the models.
-    from .scenes import Stage
+    from .scenes import Scenes
+    from .stage import Stage
 
     with (
-        ApiServer({"ROOT_URLCONF": "example_project.checkout.urls"}) as api,
+        ApiServer({"ROOT_URLCONF": "example_project.demo.checkout.urls"}) as api,
         FragileApi("before_seal", "after_call/authorise") as fragile,
     ):
         story.say(f"The card processor listens on {processor.url}")
         story.say(f"The API listens on {api.url}")
         stage = Stage(story, api, fragile, processor)
+        scenes = Scenes(stage)
         story.title("Without django-idempotency")
-        story.tell(Scene("The answer is lost, the customer tries again", "CHARGED TWICE", stage.unprotected), RED)
+        story.tell(Scene("The answer is lost, the customer tries again", "CHARGED TWICE", scenes.unprotected), RED)
         story.title("With django-idempotency")
-        for scene in stage.scenes():
+        for scene in scenes.protected():
             story.tell(scene)
         story.table({"without": stage.count(stage.carol), "with": stage.count(stage.alice, stage.bob)})
         if story.end():

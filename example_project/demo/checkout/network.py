@@ -62,6 +62,6 @@ def checkout(
 
     :param environment: as for :class:`ApiServer`.
     """
-    ours = {"ROOT_URLCONF": "example_project.checkout.urls", "IDEMPOTENCY_LEASE": str(SHORT_LEASE)}
+    ours = {"ROOT_URLCONF": "example_project.demo.checkout.urls", "IDEMPOTENCY_LEASE": str(SHORT_LEASE)}
     with ApiServer({**ours, **(environment or {})}) as api, Network(api, processor) as network:
         yield network, api

@@ -16,8 +16,8 @@ from django.db.models import F
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery.sweeping import sweep
 
+from ...payments.factories import AccountFactory, TokenFactory
 from ..client import Request, post
-from ..payments.factories import AccountFactory, TokenFactory
 from ..processor import Fault, Planned, ProcessorControl
 from ..serving import ApiServer
 

@@ -165,10 +165,10 @@ class ProcessorServer:
         """Start again after :meth:`stop`: on the same port, with what the database holds, and with no faults."""
         process = self._process = subprocess.Popen(
             [
-                sys.executable, "-m", "example_project.processor", "--owned", "--port", str(self.address[1]),
+                sys.executable, "-m", "example_project.demo.processor", "--owned", "--port", str(self.address[1]),
                 "--database", str(self._database), "--key-retention", str(self._retention.total_seconds()),
             ],
-            cwd=Path(__file__).resolve().parents[2],
+            cwd=Path(__file__).resolve().parents[3],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             # The terminal's Ctrl-C is for the owner, who then stops its servers in order.

@@ -46,7 +46,7 @@ class ApiServer:
             self.address: tuple[str, int] = listener.getsockname()
             self._process = subprocess.Popen(
                 [sys.executable, "-m", *self._command(listener.fileno())],
-                cwd=_FOLDER.parent,
+                cwd=_FOLDER.parents[1],
                 env={**os.environ, **self._environment},
                 pass_fds=(listener.fileno(),),
                 stdin=subprocess.PIPE,

@@ -15,11 +15,11 @@ from rest_framework.response import Response
 
 from django_idempotency.models import IdempotencyKey
 
-from ..payments import cards, processor
-from ..payments.factories import AccountFactory, TokenFactory
-from ..payments.models import Account, CardPayment
-from ..payments.operations import authorise
-from ..payments.serializers import CardPaymentRequest, CardPaymentSerializer
+from ...payments import cards, processor
+from ...payments.factories import AccountFactory, TokenFactory
+from ...payments.models import Account, CardPayment
+from ...payments.operations import authorise
+from ...payments.serializers import CardPaymentRequest, CardPaymentSerializer
 
 _FOLDER = Path(__file__).parent
 

@@ -4,63 +4,31 @@ from __future__ import annotations
 
 import json
 import time
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from uuid import uuid4
 
+from ..payments import ledger
+from ..payments.factories import AuthorisedChargeFactory
+from ..payments.models import Charge, Transfer
+from ..payments.webhooks import signed_headers
 from .card_scenes import CardScenes
-from .client import REPLAYED, Answer, Request, at_once, post, send
+from .client import Request, at_once, send
 from .faultproxy import Fault, FaultProxy
-from .payments import ledger
-from .payments.factories import AccountFactory, AuthorisedChargeFactory, TokenFactory
-from .payments.models import CardPayment, Charge, Transfer
-from .payments.webhooks import signed_headers
-from .processor import ProcessorServer
-from .serving import SHORT_LEASE, ApiServer, FragileApi
-from .story import Scene, Story
-
-OPENING_BALANCE = 1000_00
+from .serving import SHORT_LEASE
+from .stage import OPENING_BALANCE, Customer, Stage
+from .story import Scene
 
 
-class Customer:
-    """Somebody with an account and a token."""
+class Scenes:
+    """The scenes in their order. Those that need the card processor are ``CardScenes``."""
 
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.account = AccountFactory.create(name=f"{name}'s account", funds=OPENING_BALANCE)
-        self.token = TokenFactory.create(user=self.account.owner).key
-        self.spent = 0
+    def __init__(self, stage: Stage) -> None:
+        self.say, self.claim, self.stage = stage.say, stage.claim, stage
+        self.alice, self.bob, self.carol = stage.alice, stage.bob, stage.carol
+        self.cards = CardScenes(stage)
 
-    def charge(self, amount: int, *, key: str | None = None) -> Request:
-        """A request to charge this customer, with a reference to find it by in the books."""
-        body = {
-            "account": str(self.account.pk),
-            "amount": amount,
-            "currency": "EUR",
-            "reference": f"order-{uuid4()}",
-        }
-        return Request("/api/charges/", body, key or str(uuid4()))
-
-    @property
-    def balance(self) -> int:
-        return ledger.balance(self.account)
-
-
-class Stage:
-    """The customers, the API that they call, and the scenes that they play.
-
-    :param fragile: the same API, which can lose a worker ``before_seal`` and ``after_call/authorise``.
-    """
-
-    def __init__(self, story: Story, api: ApiServer, fragile: FragileApi, processor: ProcessorServer) -> None:
-        self.say, self.claim = story.say, story.claim
-        self.api, self.fragile = api, fragile
-        self.alice, self.bob, self.carol = Customer("Alice"), Customer("Bob"), Customer("Carol")
-        self.cards = CardScenes(self, processor)
-        self.sent: list[Customer] = []
-
-    def scenes(self) -> Iterator[Scene]:
+    def protected(self) -> Iterator[Scene]:
         yield Scene("The answer is lost, the customer tries again", "charged once", self.answer_lost)
         yield Scene("Twenty requests with one key at once", "charged once", self.in_parallel)
         yield Scene("A worker is killed in the middle of a charge", "charged once", self.worker_killed)
@@ -77,40 +45,40 @@ class Stage:
     def unprotected(self) -> None:
         """What the other scenes prevent."""
         payment = replace(self.cards.payment(self.carol, 20_00), path="/unprotected/card-payments/")
-        with FaultProxy(self.api.address) as proxy:
+        with FaultProxy(self.stage.api.address) as proxy:
             proxy.fault = Fault.CUT
-            lost = self.post(proxy, self.carol, payment)
+            lost = self.stage.post(proxy, self.carol, payment)
             self.claim("the client heard nothing", lost.lost, lost)
-        retry = self.post(self.api, self.carol, payment)
+        retry = self.stage.post(self.stage.api, self.carol, payment)
         self.claim("the retry is paid too", retry.status == 201, retry)
-        charges = self.charges((self.carol,))
+        charges = self.stage.charges((self.carol,))
         self.claim("the bank has taken the money twice", list(charges.values()) == [2], charges)
 
     def retried(self) -> None:
         charge = self.alice.charge(12_50)
-        first = self.post(self.api, self.alice, charge)
-        again = self.post(self.api, self.alice, charge)
+        first = self.stage.post(self.stage.api, self.alice, charge)
+        again = self.stage.post(self.stage.api, self.alice, charge)
         self.claim("the charge was made", first.status == 201, first)
-        self.claim_replay(first, again)
+        self.stage.claim_replay(first, again)
         self._claim_charged_once(self.alice, charge)
 
     def answer_lost(self) -> None:
         charge = self.alice.charge(20_00)
-        with FaultProxy(self.api.address) as proxy:
+        with FaultProxy(self.stage.api.address) as proxy:
             proxy.fault = Fault.CUT
-            lost = self.post(proxy, self.alice, charge)
+            lost = self.stage.post(proxy, self.alice, charge)
             answered = proxy.next_answered().answers[0]
             self.claim("the client heard nothing", lost.lost, lost)
             self.claim("the API had answered 201", answered.startswith(b"HTTP/1.1 201 "), answered[:20])
             proxy.fault = Fault.PASS
-            retry = self.post(proxy, self.alice, charge)
+            retry = self.stage.post(proxy, self.alice, charge)
         self.claim("the retry got that very answer", retry.body == answered.partition(b"\r\n\r\n")[2], retry.body)
         self.claim("as a replay", retry.replayed, retry)
         self._claim_charged_once(self.alice, charge)
 
     def in_parallel(self) -> None:
         charge = self.alice.charge(7_00)
-        answers = at_once(20, lambda: self.post(self.api, self.alice, charge))
+        answers = at_once(20, lambda: self.stage.post(self.stage.api, self.alice, charge))
         made = [answer for answer in answers if answer.status == 201 and not answer.replayed]
         replays = [answer for answer in answers if answer.replayed]
         waiting = [answer for answer in answers if answer.status == 409]
@@ -124,26 +92,26 @@ class Stage:
 
     def worker_killed(self) -> None:
         charge = self.alice.charge(30_00)
-        self.lose_worker(self.alice, charge, at="before_seal")
+        self.stage.lose_worker(self.alice, charge, at="before_seal")
         self._claim_charged(self.alice, charge, times=0, text="the effect went with it")
-        retry = self.post(self.fragile, self.alice, charge)
+        retry = self.stage.post(self.stage.fragile, self.alice, charge)
         self.claim("the retry ran", retry.status == 201 and not retry.replayed, retry)
-        self.claim_replay(retry, self.post(self.fragile, self.alice, charge))
+        self.stage.claim_replay(retry, self.stage.post(self.stage.fragile, self.alice, charge))
         self._claim_charged_once(self.alice, charge)
 
     def leaseholder_killed(self) -> None:
         held = AuthorisedChargeFactory.create(account=self.alice.account, amount=15_00)
         self.alice.spent += held.amount
         capture = Request(f"/api/charges/{held.pk}/capture/", {})
-        self.lose_worker(self.alice, capture, at="before_seal")
-        early = self.post(self.fragile, self.alice, capture)
+        self.stage.lose_worker(self.alice, capture, at="before_seal")
+        early = self.stage.post(self.stage.fragile, self.alice, capture)
         self.claim("an early retry hears 409", early.status == 409 and early.problem == "in-progress", early)
         told = f"and to come back within the lease (told: {early.retry_after} s)"
         self.claim(told, 0 < early.retry_after <= SHORT_LEASE, early.retry_after)
         time.sleep(SHORT_LEASE)
-        retry = self.post(self.fragile, self.alice, capture)
+        retry = self.stage.post(self.stage.fragile, self.alice, capture)
         self.claim("then the retry ran", retry.status == 200 and not retry.replayed, retry)
-        self.claim_replay(retry, self.post(self.fragile, self.alice, capture))
+        self.stage.claim_replay(retry, self.stage.post(self.stage.fragile, self.alice, capture))
         captures = held.transfers.filter(kind=Transfer.Kind.CAPTURE).count()
         self.claim("the charge was captured once", captures == 1, captures)
 
@@ -151,17 +119,17 @@ class Stage:
         shared = str(uuid4())
         for customer in (self.alice, self.bob):
             charge = customer.charge(5_00, key=shared)
-            answer = self.post(self.api, customer, charge)
+            answer = self.stage.post(self.stage.api, customer, charge)
             self.claim("served, with an answer of their own", answer.status == 201 and not answer.replayed, answer)
             self._claim_charged_once(customer, charge)
-        foreign = self.post(self.api, self.bob, self.alice.charge(5_00))
+        foreign = self.stage.post(self.stage.api, self.bob, self.alice.charge(5_00))
         self.claim("Bob cannot tell whether Alice's account exists", foreign.status == 404, foreign)
 
     def other_amount(self) -> None:
         charge = self.alice.charge(3_00)
-        self.post(self.api, self.alice, charge)
+        self.stage.post(self.stage.api, self.alice, charge)
         other = Request(charge.path, {**charge.body, "amount": 4_00}, charge.key)
-        refused = self.post(self.api, self.alice, other)
+        refused = self.stage.post(self.stage.api, self.alice, other)
         self.claim("refused as a reused key", (refused.status, refused.problem) == (422, "key-reused"), refused)
         self.claim("without advice to retry", "Retry-After" not in refused.headers, refused.headers)
         self._claim_charged_once(self.alice, charge)
@@ -175,7 +143,7 @@ class Stage:
             ("a key outside ASCII", ("schlüssel".encode(),)),
             ("two keys", (b"one", b"two")),
         ):
-            answer = self.post(self.api, self.alice, charge, keys=keys)
+            answer = self.stage.post(self.stage.api, self.alice, charge, keys=keys)
             expected = "malformed-key" if keys else "missing-key"
             found = f"{answer.status} {answer.problem}"
             self.claim(f"{what}: 400 {expected}", found == f"400 {expected}", found)
@@ -183,22 +151,22 @@ class Stage:
 
     def declined(self) -> None:
         charge = self.bob.charge(OPENING_BALANCE + 1)
-        first = self.post(self.api, self.bob, charge)
+        first = self.stage.post(self.stage.api, self.bob, charge)
         self.claim("the account does not hold that much", first.status == 402, first)
-        self.claim_replay(first, self.post(self.api, self.bob, charge))
+        self.stage.claim_replay(first, self.stage.post(self.stage.api, self.bob, charge))
         kept = list(Charge.objects.filter(reference=charge.body["reference"]).values_list("status", flat=True))
         self.claim("one declined charge is on record", kept == [Charge.Status.DECLINED], kept)
 
     def webhook(self) -> None:
         body = json.dumps({"account": str(self.bob.account.pk), "amount": 50_00, "currency": "EUR"}).encode()
         headers = {"Content-Type": "application/json", **signed_headers("acme", f"evt_{uuid4().hex}", body)}
-        url = f"{self.api.url}/webhooks/acme/"
+        url = f"{self.stage.api.url}/webhooks/acme/"
         answers = at_once(5, lambda: send(url, body, list(headers.items())))
         self.say(", ".join(str(answer) for answer in answers))
         statuses = {answer.status for answer in answers}
         self.claim("each was accepted, or told to come again", 201 in statuses <= {201, 409}, statuses)
         self.bob.spent -= 50_00
-        self.claim_balance(self.bob)
+        self.stage.claim_balance(self.bob)
         forged = send(url, body, list({**headers, "Webhook-Signature": "0" * 64}.items()))
         self.claim("a forged signature: 401", forged.status == 401, forged)
 
@@ -206,46 +174,7 @@ class Stage:
         self.claim("every transfer adds up to nothing", ledger.is_balanced(), list(ledger.unbalanced_transfers()))
         self.cards.claim_nothing_is_under_way((self.alice, self.bob))
         for customer in (self.alice, self.bob):
-            self.claim_balance(customer)
-
-    def post(
-        self, to: ApiServer | FaultProxy, customer: Customer, request: Request, keys: Sequence[bytes] | None = None
-    ) -> Answer:
-        answer = post(to.url, request, token=customer.token, keys=keys)
-        self.sent.append(customer)
-        self.say(f"{customer.name}: {request} -> {answer}")
-        return answer
-
-    def charges(self, customers: Sequence[Customer]) -> Counter[str]:
-        """How often money was taken for each order: by our own ledger, and by what the card processor says."""
-        accounts = [customer.account for customer in customers]
-        taken = Charge.objects.filter(account__in=accounts).exclude(status=Charge.Status.DECLINED)
-        times = Counter(taken.values_list("reference", flat=True))
-        by_card = self.cards.processor.charges_by_reference()
-        for payment in CardPayment.objects.filter(account__in=accounts):
-            times[payment.reference] += by_card[str(payment.pk)]
-        return +times
-
-    def count(self, *customers: Customer) -> Mapping[str, int]:
-        """What these customers sent, and what they paid for it."""
-        charges = self.charges(customers)
-        return {
-            "requests sent": sum(sender in customers for sender in self.sent),
-            "charges made": charges.total(),
-            "charged twice": sum(times > 1 for times in charges.values()),
-        }
-
-    def lose_worker(self, customer: Customer, request: Request, *, at: str) -> None:
-        """Send a request whose worker kills itself."""
-        self.fragile.kill_at(at)
-        lost = self.post(self.fragile, customer, request)
-        died = self.fragile.was_killed_at(at)
-        self.claim("the worker died and the client heard nothing", lost.lost and died, lost)
-
-    def claim_replay(self, first: Answer, again: Answer) -> None:
-        self.claim("the next retry: the same status", first.status == again.status, f"{first}, then {again}")
-        self.claim("the same bytes", first.body == again.body, f"{first.body!r}, then {again.body!r}")
-        self.claim(f"and {REPLAYED}: true", again.replayed and not first.replayed, f"{first}, then {again}")
+            self.stage.claim_balance(customer)
 
     def _claim_charged_once(self, customer: Customer, charge: Request) -> None:
         customer.spent += charge.body["amount"]
@@ -255,8 +184,4 @@ class Stage:
         made = Charge.objects.filter(reference=charge.body["reference"])
         found = made.count(), Transfer.objects.filter(charge__in=made).count()
         self.claim(text, found == (times, times), "{} charges, {} transfers".format(*found))
-        self.claim_balance(customer)
-
-    def claim_balance(self, customer: Customer) -> None:
-        expected = OPENING_BALANCE - customer.spent
-        self.claim(f"{customer.name} has {expected / 100:.2f}", customer.balance == expected, customer.balance / 100)
+        self.stage.claim_balance(customer)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from io import StringIO
-from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from django.core import mail
@@ -15,26 +14,24 @@ from django.db.models import QuerySet
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery.sweeping import find_stale
 
+from ..payments import jobs
+from ..payments.models import CardPayment
 from .client import Request
-from .payments import jobs
-from .payments.models import CardPayment
-from .processor import Fault, ProcessorServer
+from .processor import Fault
+from .stage import Customer, Stage
 from .story import Scene
-
-if TYPE_CHECKING:
-    from .scenes import Customer, Stage
 
 PATIENCE = 60.0
 """For what comes by itself, on a slow machine."""
 
 
 class CardScenes:
-    """The stage, and the processor beside it."""
+    """The scenes with a card, and the payments that they leave for the sweeper."""
 
-    def __init__(self, stage: Stage, processor: ProcessorServer) -> None:
+    def __init__(self, stage: Stage) -> None:
         self.say, self.claim, self.stage = stage.say, stage.claim, stage
         self.alice, self.bob = stage.alice, stage.bob
-        self.processor = processor.control
+        self.processor = stage.processor
         self.left: list[tuple[Customer, Request]] = []
 
     def scenes(self) -> Iterator[Scene]:
