@@ -19,8 +19,7 @@ from inspect import isfunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task, shared_task
-from celery.contrib.django.task import DjangoTask
-from celery.exceptions import Reject, Retry, WorkerShutdown, WorkerTerminate
+from celery.exceptions import Reject, Retry
 from celery.signals import worker_process_shutdown
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
@@ -32,6 +31,7 @@ from .conf import current
 from .core.arguments import signature_of
 from .core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from .core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
+from .internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
 from .recovery import sweeping
@@ -53,7 +53,7 @@ _Result = TypeVar("_Result")
 worker_process_shutdown.connect(counting.close)
 
 
-class IdempotentTask(DjangoTask):  # type: ignore[misc]
+class IdempotentTask(HookedTask):
     """The base of a task whose function is under ``once``: ``@shared_task(base=IdempotentTask)``.
 
     If its worker is killed, the message is delivered again. If the key is in use, or the database is down, the task is
@@ -77,13 +77,6 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
             if "max_retries" in vars(base) and base not in (IdempotentTask, Task):
                 cls.max_retries = vars(base)["max_retries"]
                 break
-
-    @classmethod
-    def add_around(cls, attr: str, around: Any) -> None:
-        """:raises TypeError: Celery would put the annotation in the place of the function's outermost decorator."""
-        if attr == "run":
-            raise TypeError(f'The annotation "@run" would remove @once from {cls.name}. Annotate "@__call__" instead.')
-        super().add_around(attr, around)
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
         # Not when the class is defined: a base class of tasks may have a run() that they replace.
@@ -121,12 +114,12 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
         except IdempotencyError as error:
             if not may_send or not self._may_wait(error):
                 raise
-            raise self._wait(error) from error
+            raise retry_uncounted(self, self._retry, exc=error, countdown=error.retry_after or 1.0) from error
         except (CancelledError, MemoryError, SystemExit) as error:
-            if not may_send or self.request.called_directly or _is_shutdown(error):
+            if not may_send or self.request.called_directly or is_shutdown(error):
                 raise
             # The process would end, and the broker would deliver the message again and again.
-            raise self.retry(exc=RuntimeError(f"{self.name} has raised {error!r}."), **self._find_hidden()) from error
+            raise self.retry(exc=RuntimeError(f"{self.name} has raised {error!r}."), **hiding_options(self)) from error
         finally:
             self._send_kept_back()
 
@@ -144,25 +137,6 @@ class IdempotentTask(DjangoTask):  # type: ignore[misc]
                 "takes, or IDEMPOTENCY['RENEWAL_CAP'] if the log says that it has passed."
             ) from error
         return error.retry_after is not None
-
-    def _wait(self, error: IdempotencyError) -> Any:
-        """Retry without counting it. Otherwise, an outage of three seconds would use up ``max_retries=3``."""
-        retries = self.request.retries
-        self.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
-        try:
-            return self._retry(
-                exc=error, countdown=error.retry_after or 1.0, of_wait=self._find_hidden() | {"retries": retries}
-            )
-        finally:
-            self.request.retries = retries
-
-    def _find_hidden(self) -> dict[str, Any]:
-        """Return the options by which the caller has hidden arguments and result. Celery's retry would drop them."""
-        return {name: value for name, value in vars(self.request).items() if name in _HIDING}
-
-    def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
-        """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""
-        return super().signature_from_request(*args, **options | (of_wait or {}))
 
     def _send_or_keep_back(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
@@ -271,12 +245,6 @@ def _unwrap(result: Any) -> Any:
     return result_of(result) if isinstance(result, Answer) else result
 
 
-def _is_shutdown(error: BaseException) -> bool:
-    """Return ``True`` if the worker is ending. After a signal, its pool exits with that number minus 256."""
-    code = getattr(error, "code", None)
-    return isinstance(error, WorkerShutdown | WorkerTerminate) or code in range(-255, -191)
-
-
 def _is_in_transaction() -> bool:
     return any(map(find_blocks, connections.all(initialized_only=True)))
 
@@ -288,8 +256,6 @@ def _reject(reason: object) -> Any:
     time.sleep(1)  # The broker delivers the message again at once.
     return Reject(reason, requeue=True)
 
-
-_HIDING = ("argsrepr", "kwargsrepr", "ignore_result")
 
 _DEAD_LETTERED = ("x-death", "x-first-death-", "x-last-death-")
 """Celery delays messages for quorum queues by dead-lettering. With these headers, RabbitMQ drops a retry as a cycle."""

@@ -12,7 +12,8 @@ from django.db import Error as DatabaseFailure, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
 
-from ..checks.terms import protections_of, views_in_use
+from ..checks.inspection.plain import views_in_use
+from ..checks.terms import protections_of
 from ..conf import current
 from ..core.pasted import as_id, read_reference
 from ..core.scope import endpoint_name

@@ -17,6 +17,7 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.headers import is_header_name
 from ..core.pasted import as_id
 from ..core.states import State
+from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
 from ..recovery import display
 from ..recovery.finding import find_by_ids
@@ -64,7 +65,7 @@ class SingleKeyPages(DecisionPages):
         filters = super().get_preserved_filters(request)
         if filters or "db" not in request.GET:
             return filters
-        return urlencode({"_changelist_filters": urlencode({"db": database_of(request)})})
+        return urlencode({PRESERVED_FILTERS: urlencode({"db": database_of(request)})})
 
     def get_fieldsets(self, request: HttpRequest, obj: Any = None) -> Any:
         """Leave out what the record does not have."""

@@ -24,6 +24,7 @@ from ..core.policy import IdempotencyPolicy
 from ..core.states import IdempotencyMode
 from ..http import idempotent_view
 from ..http.validation import find_access_decorator, find_inherited
+from ..internals.django.admin import SAVE_BUTTONS
 from ..keys import from_form
 
 if TYPE_CHECKING:
@@ -36,9 +37,6 @@ _POLICY = IdempotencyPolicy(
     required=False,
     mode=IdempotencyMode.ATOMIC,  # whatever the project's setting is, since no form of the admin calls an operation
 )
-
-_SAVES = ("_save", "_addanother", "_continue")
-"""These buttons choose the next page. What one of them has saved is not saved again by another."""
 
 
 class IdempotentModelAdmin(_ModelAdmin):
@@ -90,7 +88,7 @@ class IdempotentModelAdmin(_ModelAdmin):
         policy = _POLICY.overridden(self.idempotency_policy)
         rules = policy.fingerprint or FingerprintRules()
         if not rules.include:
-            rules = replace(rules, exclude=(*rules.exclude, *_SAVES))
+            rules = replace(rules, exclude=(*rules.exclude, *SAVE_BUTTONS))
         protected = idempotent_view(policy, endpoint=endpoint, fingerprint=rules)(view)
 
         @wraps(protected)

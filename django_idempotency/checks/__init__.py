@@ -1,8 +1,8 @@
 """The checks of ``manage.py check``. docs/reference/checks.md lists them.
 
-They read the settings, the routers and the URLconf. With ``--database default`` they also ask the server. ``http``,
-``drf`` and ``storage.inspection`` collect the facts, and the modules here judge them. Only ``early_tasks`` looks at
-requests, and writes to the log.
+They read the settings, the routers and the URLconf. With ``--database default`` they also ask the server. Both
+``inspection`` and ``storage.inspection`` collect the facts, and the modules here judge them. Only ``early_tasks`` looks
+at requests, and writes to the log.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from .databases import database_faults
 from .endpoints import unprotected_endpoints
 from .health import HEALTH, weighed
 from .ids import found, short_id
+from .inspection.plain import views_in_use
 from .names import vanished_names
 from .operations import operation_faults
-from .terms import protections_of, terms_of, views_in_use
+from .terms import protections_of, terms_of
 
 TAG = "idempotency"
 

@@ -9,9 +9,9 @@ from django.core.checks import CheckMessage
 
 from ..conf import current
 from ..core.policy import ResolvedPolicy
-from ..http.inspection import ViewInUse, find_unsafe_methods
 from .ids import found
-from .terms import drf_inspection, ninja_inspection, protections_of, resolved, views_in_use
+from .inspection.plain import ViewInUse, find_unsafe_methods, views_in_use
+from .terms import drf_inspection, ninja_inspection, protections_of, resolved
 
 _READ_ONLY = (
     "django.contrib.flatpages.views.",

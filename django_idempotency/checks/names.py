@@ -20,7 +20,8 @@ from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
 from ..storage.transactions import time_limit
 from .ids import found
-from .terms import drf_inspection, protections_of, views_in_use
+from .inspection.plain import views_in_use
+from .terms import drf_inspection, protections_of
 
 
 def vanished_names(alias: str) -> Iterator[CheckMessage]:

@@ -6,7 +6,6 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from types import ModuleType
 
-from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, router
@@ -14,22 +13,17 @@ from django.db import DEFAULT_DB_ALIAS, router
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..http import inspection as http_inspection
-from ..http.inspection import Protection, ViewInUse
 from ..models import IdempotencyKey
 from ..scopes import written_to
 from .ids import found
+from .inspection import plain
+from .inspection.plain import Protection, ViewInUse
 
 Terms = Sequence[tuple[str, ResolvedPolicy]]
 
 
-def views_in_use() -> list[ViewInUse]:
-    """Return the views in ROOT_URLCONF. Other URLconfs (``request.urlconf``) are not checked."""
-    return http_inspection.views_in_use() if getattr(django_settings, "ROOT_URLCONF", None) else []
-
-
 def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
-    frameworks = [each for each in (http_inspection, drf_inspection(), ninja_inspection()) if each is not None]
+    frameworks = [each for each in (plain, drf_inspection(), ninja_inspection()) if each is not None]
     protections: dict[tuple[str, int], list[Protection]] = {}
     for view in views:
         for each in [each for framework in frameworks for each in framework.find_protections(view)]:
@@ -41,23 +35,23 @@ def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
 
 
 def drf_inspection() -> ModuleType | None:
-    """Return ``drf.inspection``. None if nothing has imported REST framework, so that it need not be loaded."""
+    """Return ``inspection.drf``. None if nothing has imported REST framework, so that it need not be loaded."""
     if "rest_framework.views" not in sys.modules:
         return None
-    from ..drf import inspection
+    from .inspection import drf
 
-    return inspection
+    return drf
 
 
 def ninja_inspection() -> ModuleType | None:
-    """Return ``ninja.inspection``. None if nothing has imported Django Ninja, or if its release is too old for us."""
+    """Return ``inspection.ninja``. None if nothing has imported Django Ninja, or if its release is too old for us."""
     if "ninja.operation" not in sys.modules:
         return None
     try:
-        from ..ninja import inspection
+        from .inspection import ninja
     except ImportError:
         return None
-    return inspection
+    return ninja
 
 
 def resolved(protection: Protection) -> ResolvedPolicy | str:

@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
-from inspect import getsource
-from typing import Any
 
 from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 from django.db import router
-from django.utils.module_loading import import_string
 
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..http.inspection import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, have_tenants_schemas, written_to
 from .ids import found
+from .inspection.middleware import (
+    is_host_read_by_middleware,
+    is_set_by_middleware,
+    middleware_in_use,
+    opens_transaction,
+)
+from .inspection.plain import Protection, ViewInUse
 from .settings import follows_key, listed
 from .terms import alias_of, drf_inspection, ninja_inspection, protections_of, resolved
 
@@ -40,9 +41,8 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
                 view.name,
             )
     if drf is not None:
-        faults = {fault for view in views for fault in drf.find_faults(view)}
-        for fault in sorted(faults, key=str):
-            yield found("E020", f"It {fault.what}, which has no effect.", fault.hint, fault.handler)
+        for where, what, hint in sorted({fault for view in views for fault in drf.find_faults(view)}):
+            yield found("E020", f"It {what}, which has no effect.", hint, where)
 
 
 def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
@@ -57,8 +57,8 @@ def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
             else:
                 why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
                 yield found("W058", why, _MOVE_ATOMIC, name)
-    for middleware in _middleware() if protected else ():
-        if getattr(middleware, "atomic", True) and any(map(_OPENS_TRANSACTION.search, _sources(middleware))):
+    for middleware in middleware_in_use() if protected else ():
+        if opens_transaction(middleware):
             yield found(
                 "W043",
                 "This middleware seems to open a transaction around each request. Each request with a key fails then.",
@@ -80,16 +80,6 @@ def _databases_of_keys(view: ViewInUse) -> set[str | None]:
     policies = [resolved(protection) for protection in protections_of([view])]
     aliases = {alias_of(policy) for policy in policies if isinstance(policy, ResolvedPolicy)}
     return aliases if aliases and None not in aliases else {*current().DATABASES}
-
-
-_OPENS_TRANSACTION = re.compile(
-    r"""
-    \batomic=self\.atomic  # django-reversion
-    | @(\w+\.)*atomic(\(\))? \s+ def\ __call__
-    | \batomic\([^)]*\): .*\n+ (?P<indent>[ \t]+)(?=\S) (.*\n+(?P=indent))* [^\#\n]*get_response\(  # within the block
-    """,
-    re.VERBOSE,
-)
 
 
 def terms(protection: Protection) -> Iterator[CheckMessage]:
@@ -158,7 +148,7 @@ def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
 def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
     why = protection.anonymous
     # Its middleware cannot be imported if django.contrib.auth is not installed.
-    classes = (cls for middleware in _middleware() for cls in getattr(middleware, "__mro__", ()))
+    classes = (cls for middleware in middleware_in_use() for cls in getattr(middleware, "__mro__", ()))
     if protection.asks_middleware and all(dotted_path(cls) != _AUTHENTICATION for cls in classes):
         why = "takes its caller from request.user, and no AuthenticationMiddleware sets it"
     if why is not None:
@@ -169,14 +159,6 @@ def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
             "authenticated callers.",
             protection.view,
         )
-
-
-def _middleware() -> Iterator[Any]:
-    for path in django_settings.MIDDLEWARE:
-        try:
-            yield import_string(path)
-        except ImportError:  # Django reports it when the server starts.
-            continue
 
 
 def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
@@ -242,8 +224,7 @@ def _warn_of_hosts(where: str) -> CheckMessage:
 
 
 def _has_other_urlconfs() -> bool:
-    sources = (source for middleware in _middleware() for source in _sources(middleware))
-    return hasattr(django_settings, "ROOT_HOSTCONF") or any(".urlconf = " in source for source in sources)
+    return hasattr(django_settings, "ROOT_HOSTCONF") or is_set_by_middleware("urlconf")
 
 
 def _distinguishes_hosts() -> bool:
@@ -251,20 +232,12 @@ def _distinguishes_hosts() -> bool:
     return (
         _has_other_urlconfs()
         or (has_sites and not getattr(django_settings, "SITE_ID", None))
-        or any(_ASKS_HOST.search(source) for middleware in _middleware() for source in _sources(middleware))
+        or is_set_by_middleware("tenant")
+        or is_host_read_by_middleware()
     )
 
 
 _SITES = "django.contrib.sites.middleware.CurrentSiteMiddleware"
-_ASKS_HOST = re.compile(r"""\.tenant = |\.get_host\(|HTTP_HOST|SERVER_NAME|headers(\.get\(|\[)["'][Hh]ost""")
-
-
-def _sources(middleware: Any) -> Iterator[str]:
-    """Yield the source of a middleware, except for Django's own, which only validates the host."""
-    for each in getattr(middleware, "__mro__", (middleware,)):
-        if not each.__module__.startswith("django."):
-            with suppress(OSError, TypeError):  # There is no source of built-in and compiled classes.
-                yield getsource(each)
 
 
 def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
@@ -289,7 +262,7 @@ def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
 
 
 def template_response_middleware(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
-    for middleware in _middleware() if protections else ():
+    for middleware in middleware_in_use() if protections else ():
         if hasattr(middleware, "process_template_response"):
             yield found(
                 "W027",

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from functools import partial
-from inspect import getattr_static, getclosurevars
+from inspect import getattr_static
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
 
@@ -13,6 +13,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import SAFE_METHODS
+from ..internals.python import calls_super, closure_of
 
 # Their responses are never replayed, so a view that is only for one of these may check access.
 _SAFE_NAMES = {*SAFE_METHODS, *map(str.lower, SAFE_METHODS)}
@@ -36,12 +37,6 @@ def reachable_from(view: Any) -> Iterator[Any]:
         yield layer
         for choice in _choices_of(layer):
             yield from layers_of(choice)
-
-
-def decorators_in(layer: Any) -> Sequence[Any]:
-    """Return the decorators of a layer that ``method_decorator`` has made, innermost first. Other layers have none."""
-    is_made = isinstance(layer, FunctionType) and layer.__globals__.get("__name__") == method_decorator.__module__
-    return getclosurevars(layer).nonlocals.get("decorators", ()) if is_made else ()
 
 
 def is_dummy(view: Any) -> bool:
@@ -95,8 +90,8 @@ def _choices_of(layer: Any) -> list[Any]:
         held = [*layer.args, layer.keywords]
     elif isinstance(layer, FunctionType):
         held = [*(layer.__defaults__ or ()), layer.__kwdefaults__]
-        # A method that calls super() has its own class there. Datadog replaces its code, but not its free variables.
-        if "super" not in layer.__code__.co_names and "__class__" not in layer.__code__.co_freevars:
+        # A method that calls super() has its own class there.
+        if not calls_super(layer):
             held += _read_closure(layer)
     else:
         return []  # An object may keep views for other reasons, such as a decorator that counts their requests.
@@ -107,11 +102,7 @@ def _choices_of(layer: Any) -> list[Any]:
 
 
 def _read_closure(function: FunctionType) -> Iterator[Any]:
-    for cell in function.__closure__ or ():
-        try:
-            value = cell.cell_contents
-        except ValueError:  # The cell is still empty.
-            continue
+    for value in closure_of(function).values():
         # method_decorator keeps a list of decorators. isinstance() would evaluate a lazy object, perhaps by a query.
         yield from value if issubclass(type(value), list | tuple) else (value,)
 

@@ -8,13 +8,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from inspect import unwrap
-from types import CodeType, FunctionType, MethodType
+from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from django.views import View
 
-from .layers import decorators_in, dotted_path, is_dummy, is_protected, layers_of, own_attribute, reachable_from
+from ..internals.django.decorators import decorators_in
+from ..internals.python import defining_module, has_name
+from .layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute, reachable_from
 
 ACCESS_CONTROL = frozenset(
     {
@@ -176,13 +178,7 @@ def find_inherited(classes: Iterable[type], name: str) -> Iterator[Any]:
 
 def mentions(method: Any, name: str) -> bool:
     """Return ``True`` if the code of a method has this global name or attribute, ``False`` otherwise."""
-    return any(isinstance(layer, FunctionType) and _has_name(layer.__code__, name) for layer in layers_of(method))
-
-
-def _has_name(code: CodeType, name: str) -> bool:
-    # Datadog replaces the code of a function, and keeps the original function among the constants.
-    inner = (each.__code__ if isinstance(each, FunctionType) else each for each in code.co_consts)
-    return name in code.co_names or any(_has_name(each, name) for each in inner if isinstance(each, CodeType))
+    return has_name(layers_of(method), name)
 
 
 def find_access_decorator(*handlers: Any) -> str | None:
@@ -196,8 +192,7 @@ def _find_module(layer: Any) -> str | None:
         # as staff_member_required calls user_passes_test.
         # A new function for each, because a decorator may mark it, and refuse one that is marked, as drf-yasg does.
         return find_access_decorator(*(decorate(lambda *_, **__: None) for decorate in decorators))
-    # Not its __module__, which functools.wraps copies from the view. decorator_from_middleware keeps a middleware.
-    module = layer.__globals__.get("__name__") if isinstance(layer, FunctionType) else type(layer).__module__
+    module = defining_module(layer)  # decorator_from_middleware keeps a middleware.
     is_opposite = getattr(layer, "__name__", "") == "login_not_required"
     return module if module in ACCESS_CONTROL and not is_opposite else None
 

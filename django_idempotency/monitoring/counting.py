@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import atexit
 import logging
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -24,6 +23,7 @@ from django.db import connections
 from ..conf import current
 from ..core.processes import per_process
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
+from ..internals.django.testing import within_test_environment
 from ..signals import counted
 from ..storage.connecting import background_connection, background_round
 from ..storage.errors import error_class
@@ -61,20 +61,17 @@ class Tally:
         self._lost = 0
         self._thread: threading.Thread | None = None
 
-    def add(self, endpoint: str, outcome: str) -> None:
-        line = (int(self._clock() // 60), endpoint[:ENDPOINT_LENGTH], outcome)
+    def add(self, endpoint: str, outcome: str, n: int = 1, minute: int | None = None) -> None:
+        line = (int(self._clock() // 60) if minute is None else minute, endpoint[:ENDPOINT_LENGTH], outcome)
         with self._adding:
-            self._add(line, 1)
+            if line in self._counts or len(self._counts) < MOST_LINES:
+                self._counts[line] = self._counts.get(line, 0) + n
+            else:
+                self._lost += n
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="idempotency-counting", daemon=True)
                 thread.start()
                 self._thread = thread
-
-    def _add(self, line: Line, n: int) -> None:
-        if line in self._counts or len(self._counts) < MOST_LINES:
-            self._counts[line] = self._counts.get(line, 0) + n
-        else:
-            self._lost += n
 
     def flush(self, write: Callable[[Mapping[Line, int]], None] | None = None) -> bool:
         """Write all counts, perhaps in another way. Return False if that failed; the counts are kept then."""
@@ -85,9 +82,9 @@ class Tally:
             if taken:
                 (write or self._write)(taken)
         except Exception as error:  # noqa: BLE001 - counts are never worth a failure
+            for (minute, endpoint, outcome), n in taken.items():
+                self.add(endpoint, outcome, n, minute)
             with self._adding:
-                for line, n in taken.items():
-                    self._add(line, n)
                 self._lost += lost
             advice = advise_if_missing(error, current().DATABASES[0])
             logger.warning("Counts could not be written, and are kept: %s.%s", error_class(error), advice)
@@ -112,14 +109,8 @@ class Tally:
 
 def count(sender: object, *, outcome: RequestOutcome, endpoint: str, **_: Any) -> None:  # noqa: ARG001 - the signal's
     # Tests create and drop tables, and another connection would block that.
-    if current().COUNTS and not _within_test_environment():
+    if current().COUNTS and not within_test_environment():
         _tally().add(endpoint, outcome.value)
-
-
-def _within_test_environment() -> bool:
-    """Return ``True`` if a test runner has called Django's ``setup_test_environment``, ``False`` otherwise."""
-    utilities = sys.modules.get("django.test.utils")
-    return utilities is not None and hasattr(utilities._TestState, "saved_data")  # noqa: SLF001
 
 
 def _write(lines: Mapping[Line, int]) -> None:

@@ -21,6 +21,7 @@ from django.db.models.functions import Left, StrIndex, Substr
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
+from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
 from ..storage.ages import claims_in_flight, span
 from ..storage.base import as_kept
@@ -158,8 +159,8 @@ def delete_old(alias: str) -> None:
     """Delete what is older than :data:`KEPT_FOR`."""
     before = as_stored(datetime.now(timezone.utc) - (current().COUNTS_RETENTION or KEPT_FOR), alias)
     for model in (OutcomeCount, OldestInFlight):
-        # Without signals. A receiver for all models, such as that of an audit log, may not expect a composite key.
-        model.objects.using(alias).filter(minute__lt=before)._raw_delete(alias)  # noqa: SLF001
+        # A receiver for all models, such as that of an audit log, may not expect a composite key.
+        delete_without_signals(model.objects.using(alias).filter(minute__lt=before))
 
 
 def coarsen(alias: str) -> None:

@@ -25,7 +25,7 @@ from ..http.layers import dotted_path
 from ..http.openapi import PROBLEM, with_contract
 from ..http.validation import find_access_decorator, validate_name
 from .guard import Guard, is_in_force
-from .inspection import find_operations
+from .operations import find_operations
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 

@@ -10,7 +10,8 @@ from ..core.scope import endpoint_of
 
 def find_view_codec(scope: str) -> BodyCodec | None:
     """Return the codec that the view of this scope declares in ROOT_URLCONF, if there is exactly one."""
-    from ..checks.terms import protections_of, views_in_use  # The checks import the sweeper.
+    from ..checks.inspection.plain import views_in_use  # The checks import the sweeper.
+    from ..checks.terms import protections_of
 
     name, _, method = unquote(endpoint_of(scope)).rpartition(":")
     views = [each for each in protections_of(views_in_use()) if (name, method) in each.endpoints]

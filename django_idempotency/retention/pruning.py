@@ -19,6 +19,7 @@ from django.db.models import QuerySet
 from ..conf import current
 from ..core.states import State
 from ..failpoints import hit_failpoint
+from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.base import as_kept
@@ -251,7 +252,7 @@ def _delete_chunk(alias: str, rows: QuerySet[IdempotencyKey]) -> int:
     """
     if not connections[alias].features.has_select_for_update_skip_locked:
         # Not by delete(): an audit log that listens to deletions would copy each response.
-        return rows._raw_delete(alias)  # noqa: SLF001
+        return delete_without_signals(rows)
     free = [(each.hex,) for each in rows.select_for_update(skip_locked=True).values_list("id", flat=True)]
     with connections[alias].cursor() as cursor:
         # One by one: for several ids, MariaDB may read the whole table, and wait for each row that somebody has locked.

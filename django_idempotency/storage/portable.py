@@ -27,6 +27,7 @@ from ..core.states import (
     State,
     Verdict,
 )
+from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
 from .schema import refuse_format_1
@@ -251,7 +252,7 @@ class PortableStore:
 
         Where a project listens to deletions, ``delete()`` would read the row, and then delete it by its id alone.
         """
-        return keys._raw_delete(self.alias) == 1  # noqa: SLF001
+        return delete_without_signals(keys) == 1
 
     def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
         taken = keys.update(

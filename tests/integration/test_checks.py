@@ -1171,9 +1171,22 @@ class AtomicMiddleware:
 
 
 def in_two_transactions(get_response):
-    def middleware(request):
+    def count_visits():
         with transaction.atomic():
-            request.visits = Account.objects.count()  # committed before get_response()
+            return Account.objects.count()
+
+    def middleware(request):
+        request.visits = count_visits()
+        return get_response(request)
+
+    return middleware
+
+
+def with_comments(get_response):
+    def middleware(request):
+        """Needs neither HTTP_HOST nor atomic()."""
+        # Nor does it say request.tenant = request.get_host().
+        request.seen = request.urlconf, request.tenant
         return get_response(request)
 
     return middleware
@@ -1251,6 +1264,10 @@ class TestProjects:
         optional = _Protected.as_view(idempotency_policy=IdempotencyPolicy(required=False))
         (message,) = of_views(scoped, optional, _Protected.as_view())
         assert ids([message]) == {"W042"}
+
+    def test_a_middleware_is_not_judged_by_its_comments_or_for_reading_the_tenant(self, of_views, settings):
+        settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.with_comments"]
+        assert of_views(_Protected.as_view()) == []
 
     def test_hosts_whose_views_are_in_other_urlconfs(self, of_views, settings):
         assert of_views() == []

@@ -118,7 +118,7 @@ def test_a_sweeper_forgets_what_is_older_than_its_retention(alias, monkeypatch):
 
 
 def test_a_database_that_is_down_takes_no_count_away_and_harms_nobody(alias, monkeypatch, caplog):
-    monkeypatch.setattr(counting, "_within_test_environment", lambda: False)
+    monkeypatch.setattr(counting, "within_test_environment", lambda: False)
     tally = Tally(counting._write)
     monkeypatch.setattr(counting, "_tally", lambda: tally)
     with monkeypatch.context() as broken:

@@ -13,8 +13,11 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).resolve().parents[2] / "django_idempotency"
 
-DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict", "_fields", "_make", "_replace"}
-"""Of Django's models, and of named tuples."""
+DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict", "_fields", "_exit", "_replace"}
+"""Of Django's models, of named tuples, and of os."""
+
+EXEMPT = {("core/values.py", "_committed")}
+"""core/ may not import internals/, and nothing public says whether a FieldFile is saved."""
 
 _LISTS = {
     "is an undocumented name of Django": """
@@ -37,15 +40,15 @@ LISTED = {name: why for why, names in _LISTS.items() for name in names.split()}
 def find_breaches(package):
     """Yield the file, the line and a message for each use outside the folder internals/ of ``package``."""
     trees = {path: ast.parse(path.read_bytes()) for path in sorted(package.rglob("*.py"))}
-    inheritable = {name for tree in trees.values() for name in _members(tree)}
+    inheritable = {name for tree in trees.values() for name in (*_declared(tree), *_assigned(tree))}
     for path, tree in trees.items():
         if path.is_relative_to(package / "internals"):
             continue
-        functions = {node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
+        own = {*_declared(tree), *(name for file, name in EXEMPT if package / file == path)}
         for line, name, is_of_self in sorted(set(_uses(tree))):
             if name in LISTED:
                 yield path, line, f"{name} {LISTED[name]}"
-            elif _is_private(name) and name not in (inheritable if is_of_self else functions):
+            elif _is_private(name) and name not in (inheritable if is_of_self else own):
                 yield path, line, f"{name} is a private name of another package"
 
 
@@ -57,11 +60,16 @@ def _is_self(node):
     return ast.unparse(node) in ("self", "cls", "super()")
 
 
-def _members(tree):
-    """Yield the methods and attributes that the classes of a module define."""
+def _assigned(tree):
+    """Yield the attributes that the objects of a module give themselves."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and _is_self(node.value):
             yield node.attr
+
+
+def _declared(tree):
+    """Yield the names in the bodies of a module's classes."""
+    for node in ast.walk(tree):
         for statement in node.body if isinstance(node, ast.ClassDef) else ():
             match statement:
                 case ast.FunctionDef(name) | ast.AsyncFunctionDef(name):
@@ -70,7 +78,7 @@ def _members(tree):
                     yield name
 
 
-def _uses(node):
+def _uses(node):  # noqa: C901 - a flat table of cases
     """Yield the line and the name of each use, and whether an object asks itself for it."""
     inner = ast.iter_child_nodes(node)
     match node:
@@ -87,7 +95,9 @@ def _uses(node):
                     yield from ((node.lineno, name, False) for name in (path, *path.split(".")))
         case ast.JoinedStr(parts):
             inner = [part for part in parts if not isinstance(part, ast.Constant)]
-        case ast.Assign([ast.Name("__slots__")]):
+        case ast.Call(ast.Attribute(text, "endswith" | "removesuffix"), [ast.Constant()]):
+            inner = [text]
+        case ast.Assign([ast.Name("__slots__")]) | ast.Call(ast.Name("TypeVar" | "ParamSpec")):
             inner = []
     for child in inner:
         yield from _uses(child)

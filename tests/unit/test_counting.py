@@ -207,7 +207,7 @@ def test_tests_of_a_project_are_not_counted_in_a_database(caplog):
 
 
 def test_counting_can_be_switched_off(monkeypatch, settings):
-    monkeypatch.setattr(counting, "_within_test_environment", lambda: False)
+    monkeypatch.setattr(counting, "within_test_environment", lambda: False)
     monkeypatch.setattr(counting, "_tally", cache(lambda: Tally(lambda counts: None)))
     settings.IDEMPOTENCY = {"COUNTS": False}
     report(RequestOutcome.NEW, "a")

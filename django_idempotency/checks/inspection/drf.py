@@ -1,39 +1,21 @@
-"""Find the protected REST framework views of a project without a request. The system checks judge them."""
+"""Find the protected REST framework views of a project."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any
 
 from rest_framework.permissions import AND, OR, AllowAny, BasePermission, OperandHolder
 from rest_framework.views import APIView
 
-from ..conf import current
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http import inspection as plain
-from ..http.inspection import (
-    Protection,
-    ViewInUse,
-    find_handlers,
-    find_named_models,
-    has_unknown_decorator,
-    reached_classes,
-)
-from ..http.layers import dotted_path, layers_of, own_attribute
-from ..http.validation import find_access_decorator, find_inherited, mentions
-from .mixin import IdempotencyMixin, overrides
-from .policies import Mark, find_called, find_marks, mark_of
-
-
-@dataclass(frozen=True)
-class Fault:
-    """A decorator or a policy that has no effect, and how to correct that."""
-
-    handler: str
-    what: str
-    hint: str
-
+from ...conf import current
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...drf.mixin import IdempotencyMixin, overrides
+from ...drf.policies import Mark, find_called, find_marks, mark_of
+from ...http.layers import dotted_path, layers_of, own_attribute
+from ...http.validation import find_access_decorator, find_inherited, mentions
+from . import plain
+from .plain import Protection, ViewInUse, find_handlers, find_named_models, has_unknown_decorator, reached_classes
 
 _NEEDS_MIXIN = "Let {view} inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."
@@ -44,25 +26,25 @@ _FOR_API_VIEWS = (
 )
 
 
-def find_faults(view: ViewInUse) -> Iterator[Fault]:
-    """Yield the decorators and policies of a view that have no effect."""
+def find_faults(view: ViewInUse) -> Iterator[tuple[str, str, str]]:
+    """Yield each decorator or policy of a view that has no effect: where it is, what it is, and a hint."""
     cls = view.cls
     if not _is_api_view(cls):
         handlers = [view.callback, *(getattr(cls, method.lower(), None) for method in UNSAFE_METHODS)]
         if any(_is_marked(handler) for handler in handlers):
-            yield Fault(view.name, "is marked by @idempotent", _FOR_PLAIN_VIEWS)
+            yield view.name, "is marked by @idempotent", _FOR_PLAIN_VIEWS
         return
     if plain.find_protections(view) or any(_has_plain_protection(handler) for *_, handler in find_handlers(view)):
-        yield Fault(view.name, "is decorated with idempotent_view", _FOR_API_VIEWS)
+        yield view.name, "is decorated with idempotent_view", _FOR_API_VIEWS
     protected = issubclass(cls, IdempotencyMixin)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
             hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN.format(view=cls.__name__)
             if getattr(handler, "__module__", None) == "rest_framework.decorators":
                 hint = _ABOVE_API_VIEW
-            yield Fault(f"{view.name}.{name}", "is marked by @idempotent", hint)
+            yield f"{view.name}.{name}", "is marked by @idempotent", hint
     if not protected and _has_policy(cls) and any(find_handlers(view)):
-        yield Fault(view.name, "has an idempotency_policy", _NEEDS_MIXIN.format(view=cls.__name__))
+        yield view.name, "has an idempotency_policy", _NEEDS_MIXIN.format(view=cls.__name__)
 
 
 def _has_policy(cls: Any) -> bool:
@@ -77,8 +59,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
 
 def has_unreached_mixin(view: ViewInUse) -> bool:
     """Return ``True`` if a ``dispatch`` in front of the mixin seems to skip it, ``False`` otherwise."""
-    has_mixin = _is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
-    return has_mixin and IdempotencyMixin not in reached_classes(view.cls) and bool(_find_declared(view))
+    return _has_mixin(view) and IdempotencyMixin not in reached_classes(view.cls) and bool(_find_declared(view))
 
 
 def _find_declared(view: ViewInUse) -> list[Protection]:
@@ -101,8 +82,7 @@ def _find_declared(view: ViewInUse) -> list[Protection]:
 
 def has_policy_hook(view: ViewInUse) -> bool:
     """Return ``True`` if the view chooses the policy for each request, ``False`` otherwise."""
-    cls = view.cls
-    return _is_api_view(cls) and issubclass(cls, IdempotencyMixin) and overrides(cls, "get_idempotency_policy")
+    return _has_mixin(view) and overrides(view.cls, "get_idempotency_policy")
 
 
 def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:
@@ -144,6 +124,10 @@ def _is_marked(handler: Any) -> bool:
 
 def _has_plain_protection(handler: Any) -> bool:
     return any(own_attribute(layer, "idempotency_origin") for layer in layers_of(handler))
+
+
+def _has_mixin(view: ViewInUse) -> bool:
+    return _is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
 
 
 def _is_api_view(cls: Any) -> bool:

@@ -1,24 +1,28 @@
-"""Find the protected views of a project without a request. The system checks judge them."""
+"""Find the views of a project, and their protections by ``idempotent_view``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from inspect import getclosurevars, unwrap
+from inspect import unwrap
 from itertools import chain
 from types import FunctionType
 from typing import Any
 
+from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.views import View
 
-from ..conf import current
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from .layers import decorators_in, dotted_path, is_dummy, is_protected, layers_of, own_attribute
-from .validation import mentions
+from ...conf import current
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
+from ...http.validation import mentions
+from ...internals.django.decorators import decorators_in, required_methods
+from ...internals.django.querysets import named_database
+from ...internals.python import defining_module
 
 
 @dataclass(frozen=True)
@@ -61,7 +65,7 @@ class ViewInUse:
         origin = own_attribute(self.view, "idempotency_origin")
         if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
             return {getattr(self.cls, "revision_using", None) or DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
-        handlers = [each for *_, each in find_handlers(self)] if hasattr(self.cls, "http_method_names") else []
+        handlers = [each for *_, each in find_handlers(self)]
         handlers += [self.view] if self.is_protected_method else []
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
         methods = filter(is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
@@ -102,10 +106,12 @@ class Protection:
     meant_for: frozenset[str] = frozenset()
 
 
-def views_in_use(urlconf: Any = None) -> list[ViewInUse]:
-    """Return the views of a URLconf, by default ROOT_URLCONF. A view with several URLs is returned once."""
+def views_in_use() -> list[ViewInUse]:
+    """Return each view of ROOT_URLCONF once. Other URLconfs (``request.urlconf``) are not checked."""
+    if not getattr(settings, "ROOT_URLCONF", None):
+        return []
     found: dict[int, ViewInUse] = {}
-    for callback, route, is_in_admin in _find_callbacks(get_resolver(urlconf)):
+    for callback, route, is_in_admin in _find_callbacks(get_resolver()):
         known = found.get(id(callback)) or ViewInUse(callback, _find_view(callback), (), is_in_admin)
         found[id(callback)] = replace(known, routes=(*known.routes, route))
     return list(found.values())
@@ -118,11 +124,9 @@ def find_protections(view: ViewInUse) -> list[Protection]:
     origin = view.cls or own_attribute(view.view, "idempotency_origin")
     name = view.name if view.is_protected_method else dotted_path(origin)
     is_inherited = dispatch is not None and dispatch is not own_attribute(view.cls, "dispatch")
-    found = [(name, policy, UNSAFE_METHODS, set() if is_inherited else find_unsafe_methods(view))]
-    for method, handler, function in find_handlers(view) if hasattr(view.cls, "http_method_names") else ():
-        found.append(
-            (f"{name}.{handler}", own_attribute(function, "idempotency_policy"), frozenset({method}), {method})
-        )
+    found = [(name, policy, {*UNSAFE_METHODS}, set() if is_inherited else find_unsafe_methods(view))]
+    for method, handler, function in find_handlers(view):
+        found.append((f"{name}.{handler}", own_attribute(function, "idempotency_policy"), {method}, {method}))
     return [
         Protection(
             view=each,
@@ -146,7 +150,8 @@ def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]
 
     Each comes with the database that ``using()`` has named, or None.
     """
-    found = ((each.model, each._db) if issubclass(type(each), QuerySet | Manager) else (each, None) for each in values)  # noqa: SLF001
+    found = [(each.model, named_database(each)) for each in values if issubclass(type(each), QuerySet | Manager)]
+    found += [(each, None) for each in values]
     return frozenset(pair for pair in found if issubclass(type(pair[0]), ModelBase))
 
 
@@ -156,7 +161,7 @@ def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
     pairs = actions if isinstance(actions, dict) else {method: method for method in View.http_method_names}
     for method, name in pairs.items():
         handler = getattr(view.cls, name, None)
-        if method.upper() in UNSAFE_METHODS and method in view.cls.http_method_names and handler is not None:
+        if method.upper() in UNSAFE_METHODS and method in getattr(view.cls, "http_method_names", ()) and handler:
             yield method.upper(), name, handler
 
 
@@ -166,11 +171,7 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
     if names := getattr(view.cls, "http_method_names", None):
         allowed = {method for method in methods if method.lower() in names}
         methods = allowed if _answers_in_dispatch(view) else {method for method, _, _ in find_handlers(view)}
-    for layer in layers_of(view.callback):
-        # Django's decorators keep the methods nowhere else.
-        if isinstance(layer, FunctionType) and "request_method_list" in layer.__code__.co_freevars:
-            methods &= set(getclosurevars(layer).nonlocals["request_method_list"])
-    return methods
+    return methods.intersection(*filter(None, map(required_methods, layers_of(view.callback))))
 
 
 def _answers_in_dispatch(view: ViewInUse) -> bool:
@@ -200,16 +201,10 @@ def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
 
 def has_unknown_decorator(handler: Any) -> bool:
     """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
-    return any(not module.startswith(_HARMLESS) for layer in layers_of(handler) for module in _find_decorators(layer))
-
-
-def _find_decorators(layer: Any) -> list[str]:
-    """Return the modules of the decorators that have made a layer. Its ``__module__`` is a copy of the handler's."""
-    if len([*layers_of(layer)]) == 1:
-        return []
-    if not isinstance(layer, FunctionType):
-        return [type(layer).__module__]
-    return [getattr(each, "__module__", "") for each in decorators_in(layer)] or [layer.__globals__.get("__name__", "")]
+    wrappers = [layer for layer in layers_of(handler) if len([*layers_of(layer)]) > 1]
+    modules = [getattr(each, "__module__", "") for layer in wrappers for each in decorators_in(layer)]
+    modules += [defining_module(layer) for layer in wrappers if not decorators_in(layer)]
+    return any(not module.startswith(_HARMLESS) for module in modules)
 
 
 def _listed_above_protection(layer: Any) -> Sequence[Any]:
@@ -247,10 +242,8 @@ def _is_admin_site(resolver: URLResolver) -> bool:
 
 
 def _find_view(callback: Any) -> Any:
-    for layer in layers_of(callback):
-        if any(own_attribute(layer, name) for name in ("idempotency_policy", "cls", "view_class")):
-            return layer
-    return callback
+    marks = ("idempotency_policy", "cls", "view_class")
+    return next((layer for layer in layers_of(callback) if any(own_attribute(layer, name) for name in marks)), callback)
 
 
 def _outer_dispatches(view: ViewInUse) -> list[Any]:

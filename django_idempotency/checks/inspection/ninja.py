@@ -1,18 +1,14 @@
-"""Find the protected operations of Django Ninja without a request. The system checks judge them."""
+"""Find the protected operations of Django Ninja."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from inspect import getclosurevars
-from types import FunctionType
-from typing import Any
-
 from ninja.openapi import views as openapi
-from ninja.operation import Operation, PathView
+from ninja.operation import Operation
 
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ..http.inspection import Protection, ViewInUse, find_transactions, has_unknown_decorator
-from ..http.layers import dotted_path, layers_of, own_attribute
+from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...http.layers import dotted_path, layers_of, own_attribute
+from ...ninja.operations import find_operations
+from .plain import Protection, ViewInUse, find_transactions, has_unknown_decorator
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:
@@ -48,13 +44,6 @@ def find_handlers(view: ViewInUse) -> dict[str, str]:
         for operation in find_operations(view.callback)
         for method in operation.methods
     }
-
-
-def find_operations(callback: Any) -> Iterator[Operation]:
-    for layer in layers_of(callback):
-        if isinstance(layer, FunctionType) and layer.__module__ == PathView.__module__:
-            path = getclosurevars(layer).nonlocals.get("self")
-            yield from path.operations if isinstance(path, PathView) else ()
 
 
 def _find_policy(operation: Operation) -> IdempotencyPolicy | None:

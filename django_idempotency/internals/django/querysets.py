@@ -1,0 +1,19 @@
+"""What a QuerySet does not offer in public."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def delete_without_signals(rows: Any) -> int:
+    """Delete the rows of a queryset with ``using()`` by one statement, and return their number.
+
+    If a project listens to all deletions, ``delete()`` reads each row, passes it on, and deletes it by its id alone.
+    """
+    return int(rows._raw_delete(rows.db))
+
+
+def named_database(rows: Any) -> str | None:
+    """Return what ``using()`` has named. The public ``db`` asks the routers otherwise, which may need a request."""
+    alias: str | None = rows._db
+    return alias

@@ -1,0 +1,71 @@
+"""Closures, compiled code and the stack.
+
+A replay must not skip a decorator that checks access. Without ``functools.wraps``, only its closure leads to the view;
+with it, only its globals say whose it is.
+"""
+
+from __future__ import annotations
+
+import dis
+from collections.abc import Collection, Iterable, Iterator
+from inspect import currentframe
+from types import CodeType, FunctionType
+from typing import Any
+
+
+def closure_of(function: Any) -> dict[str, Any]:
+    """Return the variables that a function has from those around it. ``getclosurevars`` fails for an unset one."""
+    found = {}
+    if isinstance(function, FunctionType):
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+            try:
+                found[name] = cell.cell_contents
+            except ValueError:
+                continue
+    return found
+
+
+def defining_module(layer: Any) -> str:
+    """Return where the code of a callable stands. ``functools.wraps`` overwrites ``__module__``."""
+    return layer.__globals__.get("__name__", "") if isinstance(layer, FunctionType) else type(layer).__module__
+
+
+def codes_of(values: Iterable[Any]) -> Iterator[CodeType]:
+    """Yield the code of the functions among ``values``, and of those within them."""
+    for value in values:
+        # Datadog replaces the code of a function, and keeps the original function among the constants.
+        code = value.__code__ if isinstance(value, FunctionType) else value
+        if isinstance(code, CodeType):
+            yield code
+            yield from codes_of(code.co_consts)
+
+
+def has_name(functions: Iterable[Any], name: str) -> bool:
+    """Return ``True`` if one of the functions uses this global name or attribute, ``False`` otherwise."""
+    return any(name in code.co_names for code in codes_of(functions))
+
+
+def calls_super(function: FunctionType) -> bool:
+    # Datadog replaces its code, but not its free variables.
+    return "super" in function.__code__.co_names or "__class__" in function.__code__.co_freevars
+
+
+def words_of(code: CodeType) -> set[str]:
+    """Return the outer names, attributes and whole strings that code uses. Unlike its source, they hold no comment."""
+    return {*code.co_names, *code.co_freevars, *(each for each in code.co_consts if isinstance(each, str))}
+
+
+def assigned_attributes(code: CodeType) -> set[str]:
+    """Much middleware reads ``request.urlconf``, and names alone do not tell which one sets it."""
+    return {each.argval for each in dis.get_instructions(code) if each.opname == "STORE_ATTR"}
+
+
+def stack_level_outside(packages: Collection[str]) -> int:
+    """Return the caller's ``stacklevel`` for a warning at the nearest line outside these packages.
+
+    Python hides a DeprecationWarning by the module of that line, and has ``skip_file_prefixes`` only from 3.12 on.
+    """
+    level, frame = 1, currentframe()
+    while (frame := frame and frame.f_back) and frame.f_globals.get("__name__", "").partition(".")[0] in packages:
+        level += "importlib._bootstrap" not in frame.f_code.co_filename  # warn() does not count these.
+    return level
