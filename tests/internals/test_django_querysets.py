@@ -1,0 +1,15 @@
+from django.contrib.auth.models import Group
+
+from django_idempotency.internals.django.querysets import delete_without_signals, named_database
+
+
+def test_rows_are_deleted_by_one_statement_without_being_read(db, django_assert_num_queries):
+    Group.objects.bulk_create(Group(name=name) for name in ("old", "new"))
+    with django_assert_num_queries(1):
+        assert delete_without_signals(Group.objects.using("default").filter(name="old")) == 1
+    assert Group.objects.get().name == "new"
+
+
+def test_only_using_names_the_database_of_a_queryset():
+    assert named_database(Group.objects.using("reports")) == "reports"
+    assert named_database(Group.objects) is None
