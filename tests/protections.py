@@ -4,12 +4,13 @@
     python -m tests.protections --tier=thorough     # all of it has to be noticed here
     python -m tests.protections fingerprint renewal # some of them
 
-Each run ends at its first failure. It takes some minutes, and a few more for what nobody notices.
+The file that is expected to notice runs first, and the whole tier only if it does not. A run ends at its first failure.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import shutil
 import subprocess
@@ -20,6 +21,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 PROJECT = Path(__file__).resolve().parents[1]
 PACKAGE = "django_idempotency"
@@ -37,14 +40,11 @@ class Edit:
     old: str
     new: str
 
-    def apply(self, project: Path) -> None:
-        path = project / PACKAGE / self.file
-        text = path.read_text(encoding="utf-8")
-        if text.count(self.old) != 1:
-            sys.exit(
-                f"{self.file} has {text.count(self.old)} times, and not once: {self.old!r}\nBring this list up to date."
-            )
-        path.write_text(text.replace(self.old, self.new), encoding="utf-8")
+    def edited(self, project: Path) -> str:
+        text = (project / PACKAGE / self.file).read_text(encoding="utf-8")
+        if (times := text.count(self.old)) != 1:
+            raise LookupError(f"{self.file} has {times} times, and not once: {self.old!r}\nBring the list up to date.")
+        return text.replace(self.old, self.new)
 
 
 CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}_v1.sql" for name in ("claim", "seal", "take_over"))
@@ -61,9 +61,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "owner token in the seal": (Edit(SEAL, " AND k.owner_token = p_token;", ";"),),
     "second look of the claim": (Edit(CLAIM, "IF sealed_until > clock_timestamp() THEN", "IF false THEN"),),
     "savepoint": (Edit("claims/atomic.py", "            self.savepoint.undo()", "            pass"),),
-    "fingerprint": (
-        Edit("claims/claiming.py", "if record.fingerprint != row.fingerprint and not record.is_vacant:", "if False:"),
-    ),
+    "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint != own and", "if False and"),),
     "principal in the scope": (
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
     ),
@@ -91,6 +89,26 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
 }
 
+EXPECTED_IN = {
+    "unique insert": "tests/concurrency/test_duplicates.py",
+    "owner token in the seal": "tests/integration/test_store.py",
+    "second look of the claim": "tests/concurrency/test_partitions.py",
+    "savepoint": "tests/scenarios/test_table.py",
+    "fingerprint": "tests/scenarios/test_table.py",
+    "principal in the scope": "tests/unit/test_scope.py",
+    "users without an id": "tests/unit/test_scopes.py",
+    "path": "tests/unit/test_requests.py",
+    "lease check": "tests/integration/test_store.py",
+    "review": "tests/scenarios/test_phased.py",
+    "announcement of a call": "tests/integration/test_operation_runs.py",
+    "derived key": "tests/unit/test_derivation.py",
+    "isolation check": "tests/integration/test_isolation.py",
+    "end of an asynchronous view": "tests/concurrency/test_async_views.py",
+    "renewal": "tests/concurrency/test_renewal.py",
+    "expiry test of pruning": "tests/unit/test_pruning.py",
+}
+"""The file that is tried first. A wrong or missing entry only costs time."""
+
 
 @contextmanager
 def copy_without(*protections: str) -> Iterator[Path]:
@@ -99,17 +117,24 @@ def copy_without(*protections: str) -> Iterator[Path]:
         shutil.copytree(PROJECT, copy, ignore=NOT_COPIED)
         for protection in protections:
             for edit in PROTECTIONS[protection]:
-                edit.apply(copy)
+                (copy / PACKAGE / edit.file).write_text(edit.edited(copy), encoding="utf-8")
         yield copy
 
 
 def first_failure_without(protection: str, tier: str) -> str | None:
     """The test that notices, or None."""
     with copy_without(protection) as copy:
-        command = [sys.executable, "-m", "pytest", "-x", "-q", "--tb=no", f"--tier={tier}"]
-        run = subprocess.run(command, cwd=copy, check=False, capture_output=True, text=True)
+        expected = EXPECTED_IN.get(protection)
+        return (expected and first_failure(copy, tier, expected)) or first_failure(copy, tier)
+
+
+def first_failure(copy: Path, tier: str, *files: str) -> str | None:
+    # The test of the list fails for each edit, and says nothing about the protection.
+    options = ["-x", "-q", "--tb=no", f"--tier={tier}", "--ignore=tests/unit/test_protections.py"]
+    command, environment = [sys.executable, "-m", "pytest", *options, *files], os.environ | {"PYTHONPATH": str(copy)}
+    run = subprocess.run(command, cwd=copy, env=environment, check=False, capture_output=True, text=True)
     failed = re.search(r"^FAILED (.+?)(?: - .*)?$", run.stdout, re.MULTILINE)
-    if run.returncode and not failed:
+    if run.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not failed:
         sys.exit(f"The tests did not run:\n{run.stdout[-5000:]}{run.stderr[-5000:]}")
     return failed[1] if failed else None
 
@@ -122,7 +147,7 @@ def main() -> int:
     if unknown := set(options.protections) - set(PROTECTIONS):
         parser.error(f"unknown: {', '.join(sorted(unknown))}")
     with copy_without(*PROTECTIONS):
-        pass  # The list is up to date: better known now than after half an hour.
+        pass  # The list is up to date: better known now than after some minutes.
     missed = 0
     for protection in options.protections or PROTECTIONS:
         began = time.monotonic()
