@@ -79,8 +79,7 @@ class _UnreadBody:
         self._request._stream = file if before is self else before
         # Code that reads the stream directly may put its bytes back. If they looked read, the view would get no data.
         self._request._read_started = was_started
-        if not is_small:
-            self._request.close = partial(_close_both, file, self._request.close)
+        self._request.close = partial(_close_both, file, self._request.close)
         return file
 
     def _copy_to(self, file: Any) -> None:
