@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from contextlib import suppress
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from typing import Any, TypeAlias
 
@@ -32,6 +34,33 @@ def canonical_json(value: JsonValue) -> bytes:
         return _ENCODER.encode(value).encode()
     except RecursionError as error:
         raise ValueError("the nesting is beyond what Python writes") from error
+
+
+def canonicalize(raw: bytes) -> bytes:
+    """Return ``canonical_json(parse_exactly(raw))``, if possible without a call for each object and number.
+
+    :raises ValueError: as those two do.
+    """
+    if not _may_be_rounded(raw) and not _ESCAPED_COLON.search(raw):
+        with suppress(RecursionError):
+            text = _ENCODER.encode(json.loads(raw.decode())).encode()
+            # Each colon is written again, unless its member was dropped for another one of the same name.
+            if text.count(b":") == raw.count(b":") and _EXACT.encode() not in text:
+                return text
+    return canonical_json(parse_exactly(raw))
+
+
+def _may_be_rounded(raw: bytes) -> bool:
+    """Return ``False`` only if no number has more than 15 digits around its point, or more than two in its exponent."""
+    shape = raw.translate(_SHAPES, b"+-") + b","
+    return b"0" * 17 + b"," in shape or _LONG_WITH_EXPONENT.search(shape) is not None
+
+
+_SHAPES = bytes.maketrans(b"123456789.E]} \t\r\n", b"0000000000e,,,,,,")
+"""Makes a zero of each digit and point, and a comma of all that can follow a number."""
+
+_LONG_WITH_EXPONENT = re.compile(rb"e(?:000+|(?<=0{16}e)0+),")  # With its end, which that in a hash or UUID lacks.
+_ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 
 
 class ExactNumber(dict[str, str]):

@@ -16,7 +16,7 @@ from functools import cached_property
 from typing import Protocol, TypeAlias
 from urllib.parse import parse_qsl
 
-from .canonical import JsonValue, canonical_json, parse_exactly
+from .canonical import JsonValue, canonical_json, canonicalize, parse_exactly
 from .headers import is_header_name
 
 SCHEME = 1
@@ -72,7 +72,7 @@ class FingerprintRules:
                 raise ValueError(f"FingerprintRules: write {header!r} as clients send it, not as request.META has it.")
         object.__setattr__(self, "headers", tuple(sorted({header.lower() for header in self.headers})))
 
-    @property
+    @cached_property
     def names_fields(self) -> bool:
         """Whether a rule is about a field of the body."""
         return bool(self.include) or any(not path.startswith("?") for path in self.exclude)
@@ -281,12 +281,14 @@ def _query(content: Content, rules: FingerprintRules) -> JsonValue:
     query = content.query
     if "charset" in dict(content.body.media_type):
         return query  # Django decodes the query with the charset of the body. In UTF-16, "&" separates nothing.
+    if not query:
+        return {}
     # Latin-1 keeps each percent-encoded byte. As UTF-8, all invalid sequences would become the same U+FFFD.
     try:
         query.encode("latin-1").decode()
     except UnicodeError:
         return query  # Django reads such a query as Latin-1, except for its percent-encoded bytes.
-    pairs = parse_qsl(query, keep_blank_values=True, encoding="latin-1") if query else []
+    pairs = parse_qsl(query, keep_blank_values=True, encoding="latin-1")
     return _grouped((name, value) for name, value in pairs if rules.include or rules.counts(f"?{name}"))
 
 
@@ -319,7 +321,8 @@ def _body(body: Body, rules: FingerprintRules) -> JsonValue:
 def _json(raw: bytes, rules: FingerprintRules) -> tuple[str, str]:
     """Compare the value of the body. If it is no valid JSON, compare its bytes: the view decides what to do with it."""
     try:
-        return "json", hashlib.sha256(canonical_json(rules.prune(parse_exactly(raw)))).hexdigest()
+        text = canonical_json(rules.prune(parse_exactly(raw))) if rules.include or rules.exclude else canonicalize(raw)
+        return "json", hashlib.sha256(text).hexdigest()
     except ValueError:
         return "bytes", hashlib.sha256(raw).hexdigest()
 

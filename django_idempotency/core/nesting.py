@@ -18,7 +18,8 @@ def is_too_deep(chunks: Iterable[bytes]) -> bool:
     for chunk in chunks:
         unescaped = (open_escape + chunk).replace(b"\\\\", b"").replace(b'\\"', b"")
         open_escape = b"\\" if unescaped.endswith(b"\\") else b""
-        parts = unescaped.translate(None, _OTHER_BYTES).split(b'"')
+        # Most strings have no bracket. Two quotes less change nothing about what is inside a string.
+        parts = unescaped.translate(None, _OTHER_BYTES).replace(b'""', b"").split(b'"')
         brackets = b"".join(parts[is_in_string::2])  # Every other part is the inside of a string.
         depths = list(accumulate(map(_STEPS.__getitem__, brackets), initial=depth))
         if max(depths) > MAX_DEPTH:

@@ -28,7 +28,7 @@ from rest_framework.response import Response
 from rest_framework.viewsets import ViewSet
 
 from django_idempotency import FingerprintRules
-from django_idempotency.core.canonical import parse_exactly
+from django_idempotency.core.canonical import canonicalize
 from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
@@ -473,7 +473,7 @@ def test_a_large_document_costs_less_than_to_parse_it():
 
 def test_a_document_is_parsed_once_for_each_request(site):
     site.add(viewset(Handling(answers()), {}))
-    with patch("django_idempotency.core.fingerprint.parse_exactly", wraps=parse_exactly) as parse:
+    with patch("django_idempotency.core.fingerprint.canonicalize", wraps=canonicalize) as parse:
         first = site.send()
         assert parse.call_count == 1
         assert_replays(site.send(), first)
