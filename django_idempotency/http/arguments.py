@@ -12,11 +12,13 @@ from functools import singledispatch
 from types import SimpleNamespace
 from typing import Any
 
-from django.core.exceptions import EmptyResultSet, ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured
 from django.db.models import Model, QuerySet
 from django.forms import BaseForm, BaseFormSet
 from django.utils.functional import Promise
 from django.utils.translation import override
+
+from ..internals.django.texts import sql_of
 
 
 def arguments_as_text(kwargs: Mapping[str, Any], skip: Collection[str | None] = ()) -> dict[str, str]:
@@ -68,12 +70,7 @@ def _is_computed(field: Any) -> bool:
 @as_text.register
 def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
     # Its text has the rows, which the view may change. The text of its conditions can have memory addresses.
-    query = rows.values("pk").query
-    query.select_for_update = False  # Outside a transaction, Django refuses to write its text.
-    try:
-        return f"{rows.model._meta.label_lower}:{query}"  # noqa: SLF001
-    except EmptyResultSet:  # as of none()
-        return f"{rows.model._meta.label_lower}:"  # noqa: SLF001
+    return f"{rows.model._meta.label_lower}:{sql_of(rows)}"  # noqa: SLF001 - documented
 
 
 @as_text.register(BaseForm)

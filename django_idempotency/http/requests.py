@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
 from functools import cache
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, urlencode
@@ -14,9 +13,9 @@ from django.conf import settings
 from django.contrib.auth import get_user_model
 from django.core.handlers.asgi import ASGIRequest
 from django.db import DEFAULT_DB_ALIAS, router
-from django.http import Http404, HttpRequest
+from django.http import HttpRequest
 from django.http.request import HttpHeaders
-from django.urls import LocalePrefixPattern, get_resolver, get_urlconf
+from django.urls import get_urlconf
 
 from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
@@ -24,6 +23,7 @@ from ..core.fingerprint import Content
 from ..core.first_sent import age_of, parse_first_sent, time_of_uuid7
 from ..core.keys import check_sent_key, refuse_placeholder
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
+from ..internals.django.texts import path_without_language
 from ..keys import from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
 from .arguments import arguments_as_text, as_text
@@ -200,23 +200,10 @@ def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str
     """Return the path as the server received it, since a middleware may have changed that of the request."""
     urlconf = get_urlconf() or settings.ROOT_URLCONF
     # A retry may leave out a suffix. What looks like the version may be the last digit of an id, so its place counts.
-    path = _remove_language(request, urlconf)
+    path = path_without_language(request, urlconf)
     path = (path.replace(suffix, _SKIPPED, 1) if suffix else path).rstrip(f"/{_SKIPPED}")
     if version:
         path = path.replace(str(version), _SKIPPED, 1)  # A converter may have made a number of it.
     # A host may have URL patterns of its own, to which the same path means something else.
     own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or as_text(urlconf)
     return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}"
-
-
-def _remove_language(request: HttpRequest, urlconf: Any) -> str:
-    """Return the path without the language that ``i18n_patterns`` put there. Elsewhere, ``/fr/`` may be a country."""
-    path: str = request.META.get("PATH_INFO", "")
-    # Only the pattern that has led to the view: a later one may match any path, as that of a CMS does.
-    tried = getattr(request.resolver_match, "tried", None)
-    for each in tried[-1][:1] if tried else get_resolver(urlconf).url_patterns:
-        if type(each.pattern) is LocalePrefixPattern:  # The prefix of a subclass may have a country too.
-            with suppress(Http404):  # A converter may raise one too.
-                each.resolve(path[1:])
-                return "/" + path[1:].removeprefix(each.pattern.language_prefix)
-    return path

@@ -18,7 +18,7 @@ from django.core.files.uploadedfile import UploadedFile
 from django.core.files.uploadhandler import FileUploadHandler
 from django.db.models import Model
 from django.http import HttpRequest
-from django.http.multipartparser import MultiPartParser, MultiPartParserError
+from django.http.multipartparser import MultiPartParserError
 from django.utils.functional import Promise
 
 from ...core.errors import MalformedBody
@@ -32,6 +32,7 @@ from ...core.fingerprint import (
 )
 from ...internals.django.lengths import read_length
 from ...internals.django.requests import has_form, parsed_form
+from ...internals.django.texts import VerbatimParser
 from ...keys import FORM_ERRORS
 from ..arguments import as_text
 from .media_types import normalize_media_type, read_media_type
@@ -52,7 +53,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
     limited: Any = _LimitedParts(request, stream)
     try:
         # Latin-1 keeps each byte, so different forms cannot look the same.
-        fields, _ = _MultiPartParser(request.META, limited, [hashing], "latin-1").parse()
+        fields, _ = VerbatimParser(request.META, limited, [hashing], "latin-1").parse()
     except (*FORM_ERRORS, TypeError):  # Python raises that for a parameter in parts that do not fit together.
         return None
     if not fields and not hashing.files and not _is_only_boundary(request, stream, size):
@@ -75,12 +76,6 @@ class _LimitedParts:
         if self._left < 0:
             raise MultiPartParserError("It has too many parts.")
         return chunk
-
-
-class _MultiPartParser(MultiPartParser):
-    def sanitize_file_name(self, file_name: str) -> str:
-        """Return the name as it was sent. Django would remove bytes that are not printable in Latin-1."""
-        return file_name
 
 
 class _HashingUploadHandler(FileUploadHandler):
