@@ -150,6 +150,20 @@ def test_the_key_survives_a_reload_and_a_new_order_has_another(browser):
     assert key() != first
 
 
+def test_the_switch_starts_a_new_order_after_a_payment(browser, processor):
+    pay(browser)
+    for is_protected, charges in ((True, 1), (False, 2)):
+        before = len(processor.control.effects())
+        browser.one("#protection").click()
+        assert until_ready(browser) == "Pay €20"
+        assert browser.one("#protection").is_selected() == is_protected
+        assert browser.driver.switch_to.active_element == browser.one("#protection")
+        pay(browser)
+        until_said(browser, "#with", "YOU PAID ONCE")
+        until_said(browser, "#without", "YOU PAID TWICE")
+        assert len(processor.control.effects()) == before + charges
+
+
 def test_the_button_tells_an_error_from_silence(browser):
     browser.one("[value=bank]").click()
     browser.one("#pay").click()

@@ -78,10 +78,11 @@ function show() {
   localStorage.setItem("order", JSON.stringify(order));
   const isUnderWay = order.attempts.length > 0;
   if (isUnderWay) {
-    $("#protection").checked = order.isProtected;
+    if (!isBusy) $("#protection").checked = order.isProtected; // If busy, it may be set for the next order.
     $(`[value=${order.trouble}]`).checked = true;
   }
-  $("#protection").disabled = $("#troubles").disabled = isUnderWay;
+  $("#protection").disabled = isBusy;
+  $("#troubles").disabled = isUnderWay;
   $("#on").textContent = $("#protection").checked ? "on" : "off";
   $("#pay").disabled = isBusy || order.isPaid;
   $("#pay").textContent = nameButton();
@@ -128,7 +129,12 @@ function showResult({ isProtected, isPaid, attempts, facts: { charges, taken } }
 const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 
 $("#pay").addEventListener("click", pay);
-$("#protection").addEventListener("change", show);
+$("#protection").addEventListener("change", async ({ target }) => {
+  if (!order.attempts.length) return show();
+  // All attempts of an order go the same way, so the other way takes a new order.
+  await startOrder(target.checked);
+  target.focus();
+});
 $("#again").addEventListener("click", async () => {
   await startOrder(order.isProtected || isContrastDue());
   $("#pay").focus();
