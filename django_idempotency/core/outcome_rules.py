@@ -4,7 +4,7 @@ A recorded response answers every retry. If a response releases the key, the wri
 next request with the key runs. So only a response that another attempt can change should release the key.
 
 If the status of a response says too little, such as 200 for a form that is shown again with its errors,
-``http.responses`` gives these rules another status to judge by.
+``http.recording`` gives these rules another status to judge by.
 
 Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request after a
 database error that can pass (``claims.atomic``), if a view in PHASED mode has begun no operation (``claims.phased``),

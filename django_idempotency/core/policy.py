@@ -201,9 +201,9 @@ class ResolvedPolicy:
     def pack(self, response: RecordedResponse) -> RecordedResponse:
         """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""
         # The address of such a file can have a signature, and no retry needs it.
-        others = tuple(pair for pair in response.headers if pair[0].lower() not in SENDFILE)
+        others = [pair for pair in response.headers if pair[0].lower() not in SENDFILE]
         if response.body is None or len(response.body) > self.max_response_bytes or len(others) < len(response.headers):
-            return replace(response, headers=others, body=None)
+            return replace(response, headers=tuple(others), body=None)
         if self.body_codec is None:
             return response
         packed = _bytes(self.body_codec.pack(response.body), "pack")

@@ -5,18 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from rest_framework.request import Request
 from rest_framework.viewsets import ViewSetMixin
 
-from ..conf import current
-from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, ResolvedPolicy
+from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy
+from ..http.layers import dotted_path
+from ..http.plan import Plan, plan_for
 from ..http.validation import find_inherited
-
-if TYPE_CHECKING:
-    from .mixin import IdempotencyMixin
+from .hooks import Hooks
 
 
 @dataclass(frozen=True, eq=False)
@@ -39,6 +38,7 @@ class Mark:
 
 
 _NO_POLICY = IdempotencyPolicy()
+_name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)
 _IN_FORCE = "_idempotency_marks_in_force"
 
 
@@ -81,12 +81,13 @@ def actions_of(view: object) -> dict[str, str]:
     return (getattr(view, "action_map", None) or {}) if isinstance(view, ViewSetMixin) else {}
 
 
-def find_policy(
-    view: IdempotencyMixin, method: str, handler: Callable[..., Any] | None, request: Request
-) -> ResolvedPolicy | None:
-    """Return the policy for this request, or None if it is not protected. Note in the request which marks it obeys."""
+def find_plan(
+    view: Hooks, method: str, handler: Callable[..., Any] | None, request: Request, sent_as: str | None = None
+) -> Plan | None:
+    """Return the plan for this request, or None if it is not protected. Note in the request which marks it obeys."""
+    actions, sent_as = actions_of(view), sent_as or method
     cls: type = type(view)
-    mark, marks = mark_of(handler), find_marks(cls, actions_of(view).get(method, method))
+    mark, marks = mark_of(handler), find_marks(cls, actions.get(method, method))
     if mark is not None and mark not in marks:
         marks = (mark, *marks)
     if marks:
@@ -98,10 +99,7 @@ def find_policy(
     policy = view.get_idempotency_policy()
     if marks:
         policy = marks[0].override(policy or view.idempotency_policy)
-    if policy is None:
-        return None
-    resolved = current().resolve(policy)
-    return resolved if method in resolved.methods else None
+    return None if policy is None else plan_for(policy, _name_of(cls), method, actions.get(sent_as), sent_as)
 
 
 def require_in_force(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:

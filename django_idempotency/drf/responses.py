@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from typing import Any, cast
 
 from django.core.exceptions import PermissionDenied
@@ -14,9 +15,8 @@ from rest_framework.renderers import BaseRenderer, BrowsableAPIRenderer, JSONRen
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
-from ..core.policy import ResolvedPolicy
-from ..core.states import RecordedResponse
-from ..http.responses import capture, parse_data, replace_content, replace_result
+from ..http.responses import LazyData, replace_content, replace_result, set_data
+from ..internals.django.responses import post_render_callbacks
 
 logger = logging.getLogger("django_idempotency")
 
@@ -24,19 +24,22 @@ DENIALS = (PermissionDenied, exceptions.PermissionDenied)
 """Code after the handler denies a replay by these. Not by Http404: the first request may have deleted the row."""
 
 
+class _Placeholder(LazyData, Response):
+    pass
+
+
 def make_placeholder(replacement: HttpResponse) -> Response:
     """Return a response for ``finalize_response``, with the data and the headers of the one that will be sent.
 
     Overrides of ``finalize_response`` may not expect a plain ``HttpResponse``.
     """
-    try:
-        data = parse_data(replacement)
-    except (ValueError, RecursionError):
-        data = {}
     # With its own Content-Type, which it would lose if a middleware rendered it again.
     status, content_type = replacement.status_code, replacement.get("Content-Type")
     headers, is_error = dict(replacement.items()), status >= 400 or getattr(replacement, "exception", False)
-    return Response(data, status=status, headers=headers, exception=is_error, content_type=content_type)
+    placeholder = _Placeholder({}, status=status, headers=headers, exception=is_error, content_type=content_type)
+    with suppress(ValueError, RecursionError):
+        set_data(placeholder, replacement)
+    return placeholder
 
 
 def finalize_plainly(placeholder: Response, view: APIView) -> Response:
@@ -77,7 +80,7 @@ def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResp
     """
     if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
         return response
-    callbacks = cast("Any", response)._post_render_callbacks  # noqa: SLF001 - Django has no public name for them
+    callbacks = post_render_callbacks(response)
     if callbacks:
         fill_placeholder(response, replacement)
     for callback in callbacks:
@@ -90,10 +93,16 @@ def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResp
     return response
 
 
-def capture_page(response: HttpResponseBase, policy: ResolvedPolicy, view: APIView) -> RecordedResponse:
+def represent_page(response: Any, view: APIView) -> HttpResponse:
     """Return what a retry will receive instead of a page of the browsable API: the representation in it."""
-    renderer = _find_data_renderer(getattr(response, "accepted_renderer", None), view)
-    return capture(_render_representation(response, renderer), policy)
+    renderer = _find_data_renderer(response.accepted_renderer, view)
+    body = renderer.render(response.data, renderer.media_type, {**response.renderer_context, "response": response})
+    result = HttpResponse(body, status=response.status_code, content_type=renderer.media_type)
+    vars(result)["exception"] = response.exception  # capture() notes it for the replay.
+    for name, value in response.items():
+        if name.lower() != "content-type":
+            result[name] = value
+    return result
 
 
 def render_refusal(refusal: HttpResponse, view: APIView) -> None:
@@ -112,13 +121,3 @@ def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRen
     if isinstance(renderer, BrowsableAPIRenderer):
         renderer = renderer.get_default_renderer(view)
     return renderer or JSONRenderer()
-
-
-def _render_representation(response: Any, renderer: Any) -> HttpResponse:
-    body = renderer.render(response.data, renderer.media_type, {**response.renderer_context, "response": response})
-    result = HttpResponse(body, status=response.status_code, content_type=renderer.media_type)
-    vars(result)["exception"] = response.exception  # capture() notes it for the replay.
-    for name, value in response.items():
-        if name.lower() != "content-type":
-            result[name] = value
-    return result

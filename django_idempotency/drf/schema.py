@@ -13,7 +13,7 @@ from rest_framework.schemas.inspectors import ViewInspector
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..http.openapi import PROBLEM, with_contract
-from .policies import actions_of, find_policy
+from .policies import actions_of, find_plan
 
 if TYPE_CHECKING:
     from drf_spectacular.openapi import AutoSchema as _Base
@@ -93,7 +93,7 @@ class _ContractSchema(_Base):
         view: Any = self.view
         handler = getattr(view, actions_of(view).get(method.lower(), method.lower()))
         try:
-            return find_policy(view, method.lower(), handler, view.request)
+            plan = find_plan(view, method.lower(), handler, view.request)
         except Exception as error:  # noqa: BLE001 - code of the project, which expects a request
             warn(
                 f"The schema lacks the idempotency key of this view, because its policy cannot be found without a "
@@ -101,6 +101,7 @@ class _ContractSchema(_Base):
                 "attribute swagger_fake_view."
             )
             return None
+        return plan.policy if plan else None
 
 
 def _register_problem(registry: Any) -> dict[str, Any]:

@@ -13,16 +13,15 @@ from django.http.response import HttpResponseBase
 from django.utils.decorators import method_decorator
 from django.views import View
 
-from ..conf import current
 from ..core.errors import IdempotencyError
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
-from ..core.scope import endpoint_name
 from .asynchronous import is_async, needs_thread, to_async, to_sync
 from .atomic_requests import leads_to, transactions_of
-from .exchange import Exchange, KeySource
 from .layers import dotted_path, layers_of
+from .plan import plan_for
 from .problems import problem_response
 from .validation import class_of, validate_name, validate_view
+from .way import Door
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -87,31 +86,27 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
     name, is_target = dotted_path(named), partial(leads_to, view=unwrap(named))
 
     def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        exchange = Exchange(request, transactions_of(request, is_target))
-        try:
-            with exchange:
-                resolved = current().resolve(policy)
-                # A middleware may have taken the method from a header, in small letters.
-                method = (request.method or "").upper()
-                if method in resolved.methods:
-                    endpoint = endpoint_name(name, None, method, resolved.endpoint)
-                    replayed = exchange.admit(KeySource(request, resolved, endpoint, args, kwargs))
-                    if replayed is not None:
-                        return replayed
-                try:
-                    response = view(request, *args, **kwargs)
-                except Exception as error:
-                    exchange.note_raised(error)
-                    if not exchange.drop_late_refusal(error):
-                        raise
-                    response = HttpResponse()
-                return exchange.finish(response)
-        except IdempotencyError as error:
-            if not exchange.is_refusal(error):
-                raise
-            return problem_response(error, html=_wants_html(request))
+        door = _ViewDoor(request, args, kwargs, transactions_of(request, is_target))
+        return door.serve(door.call, view, name, policy)
 
     return guarded
+
+
+class _ViewDoor(Door):
+    def call(self, view: Callable[..., Any], name: str, policy: IdempotencyPolicy) -> HttpResponseBase:
+        plan = plan_for(policy, name, self.request.method or "")
+        if plan and (replayed := self.enter(plan)) is not None:
+            return replayed
+        try:
+            response = view(self.request, *self.args, **self.kwargs)
+        except Exception as error:
+            if self.is_refusal(error, of_handler=True) or not self.drop_late_refusal(error):
+                raise
+            response = HttpResponse()
+        return self.leave(response)
+
+    def refuse(self, error: IdempotencyError) -> HttpResponseBase:
+        return problem_response(error, html=_wants_html(self.request))
 
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:

@@ -1,7 +1,4 @@
-"""Turn a response into the value that is recorded, and a recorded value into a response.
-
-The status that decides whether a response is recorded can be another one than the client gets.
-"""
+"""Turn a response into the value that is recorded, and a recorded value into a response."""
 
 from __future__ import annotations
 
@@ -10,18 +7,12 @@ import json
 import logging
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from io import BytesIO
 from itertools import chain
 from typing import Any, cast
 
-from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation, ValidationError
-from django.db import Error as DatabaseFailure
-from django.forms import BaseForm, BaseFormSet
-from django.forms.formsets import DELETION_FIELD_NAME
-from django.forms.utils import ErrorList
 from django.http import (
-    Http404,
     HttpRequest,
     HttpResponse,
     HttpResponsePermanentRedirect,
@@ -31,14 +22,14 @@ from django.http import (
 )
 from django.http.response import HttpResponseBase, HttpResponseRedirectBase
 from django.utils.cache import patch_vary_headers
+from django.utils.functional import cached_property
 
 from ..conf import current
 from ..core.errors import ResponseNotStored, without_arguments
 from ..core.headers import SENDFILE, is_header_name, may_be_replayed
-from ..core.outcome_rules import declared_status
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
-from ..storage.errors import transient_cause
+from ..internals.django.responses import closers_of, copy_marks
 
 logger = logging.getLogger("django_idempotency")
 
@@ -68,9 +59,6 @@ _PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest"
 
 _LARGEST_UNPACKED = 1024 * 1024
 """A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
-
-_IS_MARK = re.compile(r"_csp_|.*_exempt$")
-"""The attributes by which decorators, such as ``xframe_options_exempt``, mark a response for a middleware."""
 
 _IS_JSON = re.compile(r"application/([^;]+\+)?json\s*(;|$)", re.IGNORECASE)
 
@@ -130,7 +118,7 @@ def _make(cls: type[HttpResponse], body: bytes, status: int) -> HttpResponse:
 def _convert(response: HttpResponse, cls: type[HttpResponse]) -> HttpResponse:
     converted = _make(cls, response.content, response.status_code)
     converted.headers, converted.cookies = response.headers, response.cookies
-    vars(converted).update({name: value for name, value in vars(response).items() if _IS_MARK.match(name)})
+    copy_marks(response, converted)
     return converted
 
 
@@ -154,7 +142,7 @@ def _decompress(response: HttpResponse) -> None:
 
 def discard(response: HttpResponseBase) -> None:
     """Close the streams and files of a response that is not sent. ``close()`` would also end the request."""
-    closers: list[Callable[[], object]] = getattr(response, "_resource_closers", [])
+    closers = closers_of(response)
     while closers:  # They would keep what they close, such as a file that reads from a generator.
         try:
             closers.pop(0)()
@@ -196,7 +184,7 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     _set_url(replaced)
     if REPLAYED in new and type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
         return _convert(replaced, type(new))
-    return _update_data(replaced) if hasattr(replaced, "data") else replaced
+    return _update_data(replaced) if isinstance(replaced, LazyData) or hasattr(replaced, "data") else replaced
 
 
 def add_vary(response: HttpResponse, fields: str) -> None:
@@ -210,32 +198,49 @@ def _update_data(response: Any) -> HttpResponse:
     If the body is not JSON, return a plain response: its old ``data`` would look like another result.
     """
     try:
-        response.data = parse_data(response)
+        set_data(response, response)
     except (ValueError, RecursionError):
         return _convert(response, HttpResponse)
     return cast("HttpResponse", response)
 
 
-def parse_data(response: HttpResponse) -> Any:
-    """Return what the body says, or None if it is empty.
+class LazyData:
+    """Gives a response the ``data`` of its JSON, and parses that only if somebody asks."""
+
+    unparsed: bytes
+
+    @cached_property
+    def data(self) -> Any:
+        try:
+            return json.loads(self.unparsed)
+        except (ValueError, RecursionError):
+            raise AttributeError("The response has no data, because its body is not the JSON that it claims.") from None
+
+
+def set_data(response: Any, source: HttpResponse) -> None:
+    """Let ``response.data`` be what the body of ``source`` says, or None if it is empty.
 
     :raises ValueError: the body is not JSON.
     """
-    if not response.content:
-        return None
-    if not _IS_JSON.match(response.get("Content-Type", "")):
+    body = source.content
+    if body and not _IS_JSON.match(source.get("Content-Type", "")):
         raise ValueError("not JSON")
-    return json.loads(response.content)
+    # With another beginning, it may be packed or have a prefix. The caller must know that now.
+    if isinstance(response, LazyData) and body.startswith((b"{", b"[")):
+        response.unparsed = body
+        vars(response).pop("data", None)
+    else:
+        response.data = json.loads(body) if body else None
 
 
-def _select_headers(response: HttpResponseBase, policy: ResolvedPolicy) -> tuple[tuple[str, str], ...]:
+def _select_headers(response: HttpResponseBase, policy: ResolvedPolicy) -> list[tuple[str, str]]:
     wanted = policy.replay_headers
     kept = {*_BODY_HEADERS, "location"} if 300 <= response.status_code < 400 else _BODY_HEADERS
-    return tuple(
+    return [
         (name, value)
         for name, value in response.items()
         if (wanted is None or name.lower() in wanted or name.lower() in kept) and may_be_replayed(name)
-    )
+    ]
 
 
 def _read_stream(response: Any, limit: int) -> bytes | None:
@@ -252,105 +257,3 @@ def _read_stream(response: Any, limit: int) -> bytes | None:
             return None
     response.streaming_content = iter(read)
     return b"".join(read)
-
-
-# --- what decides whether a response is recorded ---
-
-_STATUS_OF = {Http404: 404, PermissionDenied: 403, ValidationError: 400, SuspiciousOperation: 400, BadRequest: 400}
-"""Django's own exceptions, which a project may render as it likes."""
-
-
-def find_statuses(
-    response: HttpResponseBase, status: int, exception: BaseException | None, have_errors: list[bool]
-) -> tuple[int, int | None]:
-    """Return the status of the outcome, which is 400 for a form with errors, and the status to judge it by, if any.
-
-    These are ``status`` and ``judged_as`` of the :class:`HandlerResult`.
-
-    :param have_errors: what :func:`find_form_errors` found.
-    """
-    # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
-    # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
-    if have_errors and all(have_errors):
-        status = 400
-    return status, 400 if exception is None and any(have_errors) else _judge(response, exception)
-
-
-def _judge(response: HttpResponseBase, exception: BaseException | None) -> int | None:
-    """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
-    if isinstance(exception, DatabaseFailure) and transient_cause(exception):
-        return 503
-    declared = declared_status(exception)
-    if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
-        return 503
-    if (declared or response.status_code) == 422 and _is_about_input(exception):
-        return 400
-    if exception is None or declared is not None:
-        return None
-    known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
-    # Some projects send every error with status 200, and a code in the body.
-    return 500 if known is None and response.status_code < 400 else known
-
-
-def _is_about_input(exception: BaseException | None) -> bool:
-    """Return ``True`` for a ``ValidationError`` of any package, such as pydantic's, ``False`` otherwise."""
-    names = (cls.__name__ for cls in type(exception).__mro__)
-    return "ValidationError" in names or getattr(exception, "default_code", None) == "invalid"
-
-
-def find_form_errors(request: HttpRequest, response: Any) -> Iterator[bool]:
-    """Yield for each form on a page whether it has errors, if the view has read it from the body and validated it."""
-    if getattr(response, "status_code", None) not in (200, 422):
-        return
-    context = getattr(response, "context_data", None)
-    renderer = getattr(response, "accepted_renderer", None)
-    # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
-    if getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context"):
-        context = response.data
-    for value in _members(context):
-        for form in (value, *_members(value)):  # A view can pass its forms in a list or a dictionary.
-            if _is_a(ErrorList, form):
-                # The admin wraps its forms, and lists the errors of all of them.
-                yield bool(form)
-            elif _is_validated(form, request) and not _is_deleted(form):
-                yield _has_errors(form, request)
-
-
-def _has_errors(form: Any, request: HttpRequest) -> bool:
-    if not _is_a(BaseFormSet, form):
-        return bool(form.errors)
-    # A formset does not count the errors of a row that was to be deleted, even if its clean() has refused that.
-    rows = (row for row in form.forms if _is_validated(row, request))
-    return form.total_error_count() > 0 or any(DELETION_FIELD_NAME in row.errors for row in rows)
-
-
-def _members(value: Any) -> Iterable[Any]:
-    if _is_a(dict, value):
-        # Only what is stored. Another mapping, or a method of a subclass, may compute values that no template needs.
-        return list(dict.values(value))
-    return value if _is_a((list, tuple), value) else ()
-
-
-def _is_validated(value: Any, request: HttpRequest) -> bool:
-    """Return ``True`` for a form or a serializer that the view has read from the body and validated.
-
-    The errors of others say nothing about this request. A search form reads the query string. A form that was left
-    empty has errors only because its template asks for them.
-    """
-    if _is_a((BaseForm, BaseFormSet), value):
-        data = value.data if value.is_bound else None
-    else:  # perhaps a serializer of the REST framework
-        data = getattr(value, "initial_data", None) if hasattr(type(value), "is_valid") else None
-    # Both kinds set _errors when they are validated, and their errors property would validate them.
-    return data is not None and data is not request.GET and getattr(value, "_errors", None) is not None
-
-
-def _is_deleted(form: Any) -> bool:
-    """Return ``True`` for a row of a formset that is to be deleted. Its errors do not keep the others from saving."""
-    cleaned = getattr(form, "cleaned_data", None) if _is_a(BaseForm, form) and form.prefix else None
-    return isinstance(cleaned, Mapping) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
-
-
-def _is_a(kind: Any, value: Any) -> bool:
-    """Do what isinstance() does, but do not evaluate a lazy object, which the template may never need."""
-    return issubclass(type(value), kind)

@@ -14,8 +14,6 @@ from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 from ninja.decorators import decorate_view
 from ninja.operation import Operation
-from ninja.signature.utils import get_typed_signature
-from ninja.utils import contribute_operation_callback
 
 from ..conf import current
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
@@ -24,6 +22,7 @@ from ..http.atomic_requests import transactions_of
 from ..http.layers import dotted_path
 from ..http.openapi import PROBLEM, with_contract
 from ..http.validation import find_access_decorator, validate_name
+from ..internals import ninja as internals
 from .guard import Guard, is_in_force
 from .operations import find_operations
 
@@ -74,9 +73,8 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
 
     # Before Python 3.12, decorators above would not see the mark of markcoroutinefunction().
     protected: Any = call_and_await if iscoroutinefunction(function) else call
-    # Without this, Ninja would look up the annotations of the function among the globals of this module.
-    protected.__signature__ = get_typed_signature(function)
-    contribute_operation_callback(protected, partial(_show_contract, policy))
+    internals.copy_signature(function, protected)
+    internals.on_declaration(protected, partial(_show_contract, policy))
     return decorate_view(partial(_guard, name=name, policy=policy))(protected)
 
 
@@ -120,9 +118,9 @@ def _validate(function: Any) -> None:
     """:raises TypeError: the decorator has no effect on ``function``, or cannot protect it."""
     if isinstance(function, type) or not callable(function):
         raise TypeError(f"@idempotent protects functions below @api.post(...), and {function!r} is none.")
-    if hasattr(function, "_ninja_operation"):
+    if internals.is_declared(function):
         raise TypeError(f"@idempotent goes below @api.post(...), directly above {function.__name__}.")
-    if hasattr(function, "OPERATION_ENDPOINT_KEY"):
+    if internals.is_of_controller(function):
         raise TypeError(f"{function.__name__} belongs to a controller of Ninja Extra, which cannot be protected.")
     if isasyncgenfunction(function):
         raise TypeError(f"{function.__name__} is an asynchronous stream, which cannot be recorded. Return a response.")
@@ -145,8 +143,6 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
         if isinstance(status, int):  # not the ellipsis, which stands for all others
             responses.setdefault(status, {})
     extra = with_contract(extra, resolved, PROBLEM, int)
-    # This map has the names of the parameters, also of those in a Schema. Ninja has no public one.
-    declared = {name.lower() for model in operation.models for name in getattr(model, "__ninja_flatten_map__", ())}
-    if (header := current().HEADER.lower()) in declared:
+    if (header := current().HEADER.lower()) in internals.parameter_names(operation):
         extra["parameters"] = [each for each in extra["parameters"] if each.get("name", "").lower() != header]
     operation.openapi_extra = extra

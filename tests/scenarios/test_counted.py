@@ -438,9 +438,9 @@ class TestObserveOnly:
         assert heard.take() == ["observed", "observed"]
 
     def test_it_is_said_once(self, site, caplog):
-        from django_idempotency.http import exchange
+        from django_idempotency.http import reading
 
-        exchange._warn_that_nothing_is_protected.cache_clear()
+        reading._warn_that_nothing_is_protected.cache_clear()
         site.add(viewset(Handling(answers()), {}))
         for _ in range(3):
             site.send()

@@ -10,7 +10,8 @@ from rest_framework.views import APIView
 
 from ...conf import current
 from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ...drf.mixin import IdempotencyMixin, overrides
+from ...drf.hooks import overrides
+from ...drf.mixin import IdempotencyMixin
 from ...drf.policies import Mark, find_called, find_marks, mark_of
 from ...http.layers import dotted_path, layers_of, own_attribute
 from ...http.validation import find_access_decorator, find_inherited, mentions

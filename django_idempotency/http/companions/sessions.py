@@ -3,30 +3,35 @@ comes."""
 
 from __future__ import annotations
 
-import sys
-import time
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
 from django.conf import settings
 from django.contrib.auth import SESSION_KEY
 from django.contrib.sessions.backends import cache, file, signed_cookies
-from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
+from django.contrib.sessions.backends.base import CreateError, SessionBase
 from django.contrib.sessions.backends.db import SessionStore
-from django.contrib.sessions.middleware import SessionMiddleware
 from django.core.handlers.asgi import ASGIRequest
 from django.db import Error as DatabaseFailure, connections, router, transaction
 from django.http import HttpRequest
 
-from ..core.contexts import contextmanager
-from ..storage.errors import transient_cause
-from ..storage.mariadb import give_way_to_backups
-from ..storage.transactions import cannot_commit
+from ...core.errors import (
+    Held,
+    InProgress,
+    LeaseLost,
+    OutcomeUnknown,
+    StoreUnavailable,
+    TransactionConflict,
+    is_failure,
+)
+from ...internals.django.sessions import allow_expiry, prevent_saving, read_anew
+from ...storage.errors import transient_cause
+from ...storage.mariadb import give_way_to_backups
+from ...storage.transactions import cannot_commit
 
 
 class SessionKeeper:
-    """Looks after the session of a request to a protected view, if it has one."""
+    """Looks after the session of a request to a protected view."""
 
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
@@ -38,13 +43,29 @@ class SessionKeeper:
         # Authentication may replace it, such as by a session whose key is in a header.
         return getattr(self._request, "session", None)
 
-    def note_key(self) -> None:
-        """Call this right before the handler. If this very session has another key later, the handler changed it."""
-        self._first, self._first_key = self._session, getattr(self._session, "session_key", None)
+    def after_claim(self, *, will_run: bool) -> None:
+        if will_run:  # If this very session has another key later, the handler has changed it.
+            self._first, self._first_key = self._session, getattr(self._session, "session_key", None)
+        else:
+            self._leave()
+            self._leave_if_undone()  # If a partition is missing, a new session has been rolled back.
 
-    @contextmanager
-    def kept(self, *, has_failed: bool) -> Iterator[None]:
-        """Repeat what ``login()`` or ``logout()`` has done to the rows of sessions, if this block rolls that back.
+    def after_commit(self, status: int) -> None:
+        self.keep_login(has_failed=status >= 500)
+        if status < 500:
+            self._save_before_hang_up()
+
+    def after_error(self, error: BaseException) -> None:
+        if is_failure(error):
+            self._leave_if_undone()
+        if isinstance(error, LeaseLost | InProgress | Held):
+            self._leave()  # The retry needs it as it was, such as with its cart.
+        is_outage = isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict)
+        if is_outage and isinstance(self._session, SessionBase) and not self._session.modified:
+            prevent_saving(self._session)  # SessionMiddleware might fail to read it, and send 500.
+
+    def keep_login(self, *, has_failed: bool) -> None:
+        """Repeat what ``login()`` or ``logout()`` has done to the rows of sessions, if that was rolled back.
 
         If the row of a new session is missing, SessionMiddleware refuses the request, because it concludes that the
         user has logged out meanwhile. If the row of the old one is back, its cookie is valid again.
@@ -52,20 +73,14 @@ class SessionKeeper:
         :param has_failed: the response is a server error. It has no new cookie, so the retry of a login needs the old
             session.
         """
-        try:
-            yield
-        except BaseException:
-            has_failed = True
-            raise
-        finally:
-            session = self._first
-            if _may_have_row(session) and session.session_key != self._first_key:
-                # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
-                with suppress(DatabaseFailure, CreateError):
-                    if self._first_key is not None and not (has_failed and SESSION_KEY in session):
-                        session.delete(self._first_key)
-                    if isinstance(session, SessionStore) and _has_lost_row(session):
-                        session.save(must_create=True)
+        session, self._first = self._first, None
+        if _may_have_row(session) and session.session_key != self._first_key:
+            # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
+            with suppress(DatabaseFailure, CreateError):
+                if self._first_key is not None and not (has_failed and SESSION_KEY in session):
+                    session.delete(self._first_key)
+                if isinstance(session, SessionStore) and _has_lost_row(session):
+                    session.save(must_create=True)
 
     def save_with_effect(self) -> None:
         """Save what the view has changed in a session in the database, in the transaction of the seal.
@@ -79,7 +94,7 @@ class SessionKeeper:
         if is_due and connections[alias := router.db_for_write(session.model)].in_atomic_block:
             _save_unless_locked(session, alias)
 
-    def save_before_hang_up(self) -> None:
+    def _save_before_hang_up(self) -> None:
         """Save what the view has changed in the session, such as an empty cart. SessionMiddleware does it again.
 
         Under ASGI, Django stops the middleware of a request whose client hangs up, as a browser does at the second
@@ -91,10 +106,10 @@ class SessionKeeper:
         if may_hang_up and isinstance(session, SessionBase) and _may_be_changed(session) and session.session_key:
             with suppress(Exception):  # The middleware finds out too, and reports it.
                 if isinstance(session, cache.SessionStore):
-                    _allow_expiry(session)
+                    allow_expiry(session)
                 session.save()
 
-    def leave(self) -> None:
+    def _leave(self) -> None:
         """Do not save the session as this request has read it.
 
         A duplicate has read the session before it waited for the first request, whose changes would be undone. Changes
@@ -103,15 +118,10 @@ class SessionKeeper:
         session, cookie = self._session, settings.SESSION_COOKIE_NAME
         # If a login has just begun the session, its key is not that of the cookie, and it must be saved.
         if isinstance(session, SessionBase) and session.session_key == self._request.COOKIES.get(cookie):
-            vars(session).pop("_session_cache", None)  # Django has no public way to read it again.
-            _prevent_saving(session)
+            read_anew(session)
+            prevent_saving(session)
 
-    def leave_in_outage(self) -> None:
-        """With SESSION_SAVE_EVERY_REQUEST, SessionMiddleware would fail to read the session, and send 500."""
-        if isinstance(self._session, SessionBase) and not self._session.modified:
-            _prevent_saving(self._session)
-
-    def leave_if_undone(self) -> None:
+    def _leave_if_undone(self) -> None:
         """Do not save a session that began in front of the view, and was rolled back with the whole request.
 
         SessionMiddleware would send 400 instead of our response, and the client would not repeat the request.
@@ -119,7 +129,7 @@ class SessionKeeper:
         session = self._session
         with suppress(DatabaseFailure):  # The middleware finds out too, and reports it.
             if isinstance(session, SessionStore) and session.modified and _has_lost_row(session):
-                _prevent_saving(session)
+                prevent_saving(session)
 
 
 def _may_be_changed(session: SessionBase) -> bool:
@@ -144,20 +154,6 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
             raise
 
 
-def _allow_expiry(session: cache.SessionStore) -> None:
-    """Let the cache drop an expired session. SessionMiddleware would take that for a logout elsewhere, and send 400."""
-    save, expires = session.save, time.monotonic() + session.get_expiry_age() - 1  # The age is in whole seconds.
-
-    def save_unless_expired(must_create: bool = False) -> None:
-        try:
-            save(must_create)
-        except UpdateError:
-            if time.monotonic() < expires:
-                raise
-
-    vars(session)["save"] = save_unless_expired
-
-
 def _may_have_row(session: object) -> bool:
     # The engine of django-user-sessions keeps rows, and does not inherit from Django's engine for that.
     without_rows = (cache.SessionStore, file.SessionStore, signed_cookies.SessionStore)
@@ -168,18 +164,3 @@ def _has_lost_row(session: SessionStore) -> bool:
     # Not by session.exists(), which may find it in a cache, or miss it on a replica.
     key, rows = session.session_key, session.model.objects.using(router.db_for_write(session.model))
     return key is not None and not rows.filter(session_key=key).exists()
-
-
-def _prevent_saving(session: SessionBase) -> None:
-    """Keep SessionMiddleware from saving the session and from sending its cookie, unless it is changed again."""
-    session.modified, is_empty = False, session.is_empty
-
-    def is_empty_if_changed() -> bool:
-        # Other middleware asks too, such as a subclass of SessionMiddleware.
-        # Not by its code, which Datadog replaces.
-        is_asked_by_django = sys._getframe(1).f_globals.get("__name__") == SessionMiddleware.__module__  # noqa: SLF001
-        if is_asked_by_django and settings.SESSION_SAVE_EVERY_REQUEST and not session.modified:
-            raise AttributeError("SessionMiddleware takes this for a request without a session.")
-        return is_empty()
-
-    vars(session)["is_empty"] = is_empty_if_changed

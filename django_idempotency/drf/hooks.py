@@ -1,0 +1,120 @@
+"""The methods of ``IdempotencyMixin`` that a project can override."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from django.http import HttpResponse
+from rest_framework.negotiation import DefaultContentNegotiation
+from rest_framework.request import Request
+from rest_framework.settings import api_settings
+from rest_framework.versioning import NamespaceVersioning, QueryParameterVersioning, URLPathVersioning
+from rest_framework.views import APIView
+
+from ..core.errors import IdempotencyError
+from ..core.fingerprint import Content
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from ..http.problems import problem_response
+from ..http.requests import read_content, read_key
+from ..internals.rest_framework import django_request
+from ..scopes import by_user, caller_of
+
+if TYPE_CHECKING:
+    _Base = APIView
+else:
+    _Base = object
+
+
+# They are called in this order. No docstring, which drf-spectacular would publish.
+class Hooks(_Base):
+    idempotency_policy: IdempotencyPolicy | None = IdempotencyPolicy()
+
+    def get_idempotency_policy(self) -> IdempotencyPolicy | None:
+        """Return the policy for this request, or None to leave it unprotected. GET, HEAD and OPTIONS do not ask for it.
+
+        The fields that ``@idempotent`` sets on the handler replace those of this policy. Such a handler is protected
+        even if this returns None: its other fields are those of ``idempotency_policy`` then.
+        """
+        return self.idempotency_policy
+
+    def get_idempotency_key(self, request: Request, policy: ResolvedPolicy | None = None) -> str | None:
+        """Return the client's key, or None. A text gets 400 unless it has 1 to 255 printable ASCII characters.
+
+        To read the key from another place, set ``key`` in the policy instead of overriding this method. The OpenAPI
+        schema and the refusal of a request without a key name only the place in the policy. An override that reads the
+        body must leave it readable for the view, and catch its own errors under ``OBSERVE_ONLY``.
+
+        :raises MalformedKey: the request has a value for the key that is no key.
+        """
+        if policy is None:
+            from ..compat.hooks import find_omitted_policy
+
+            policy = find_omitted_policy(self)
+        return read_key(django_request(request), policy.key, request)
+
+    def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:
+        """Return the principal that the key belongs to. If it is empty, the request is refused."""
+        return (policy.scope or caller_of)(request)
+
+    def get_idempotency_fingerprint(self, request: Request, policy: ResolvedPolicy) -> Content:
+        """Return what a retry with the same key must repeat."""
+        return read_view_content(self, request, policy, lambda: by_user(request))
+
+    def get_idempotency_error_response(self, error: IdempotencyError) -> HttpResponse:
+        """Return the response to a refused request: a problem document (RFC 9457), or a page for a browser."""
+        renderer = getattr(self.request, "accepted_renderer", None)
+        return problem_response(error, html=getattr(renderer, "media_type", None) == "text/html")
+
+    def idempotent_transaction_began(self, request: Request) -> None:
+        """Repeat what authentication set by ``SET LOCAL``.
+
+        In LEASED mode, the effect has a transaction of its own. In PHASED mode, each phase of an operation has one, and
+        this is called in all of them. A sweeper does not call it.
+        """
+
+
+def read_view_content(
+    view: Hooks, request: Request, policy: ResolvedPolicy, user: str | Callable[[], str | None]
+) -> Content:
+    # A retry may ask for another format or version of the response. If the view does not choose them by the URL, an
+    # argument named "format" or "version" means something else, and is compared.
+    scheme = getattr(request, "versioning_scheme", None)  # An initial() without super() has not set it.
+    scheme = scheme if getattr(scheme, "allowed_versions", None) else None
+    suffix, override = _find_format(view, request)
+    in_path = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
+    in_query = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
+    return read_content(
+        django_request(request),
+        user,
+        view.args,
+        view.kwargs,
+        policy,
+        seen=request,
+        skip_arguments=(suffix, in_path),
+        skip_parameters=(override, in_query),
+        suffix=f".{view.kwargs[suffix]}" if view.kwargs.get(suffix) else None,
+        version=request.version if isinstance(scheme, NamespaceVersioning) else view.kwargs.get(in_path),
+    )
+
+
+def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]:
+    """Return the names of the URL's argument and query parameter. Each is None unless it has chosen the renderer."""
+    argument, parameter = api_settings.FORMAT_SUFFIX_KWARG, api_settings.URL_FORMAT_OVERRIDE
+    suffix, asked = view.kwargs.get(argument), request.query_params.get(parameter)
+    if not (suffix or asked):
+        return None, None
+    is_usual = (
+        not overrides(type(view), "perform_content_negotiation")
+        and type(view.get_content_negotiator()).select_renderer is DefaultContentNegotiation.select_renderer
+    )
+    chosen = getattr(getattr(request, "accepted_renderer", None), "format", None) if is_usual else None
+    if suffix:
+        return argument if suffix == chosen else None, None
+    return None, parameter if asked == chosen else None
+
+
+def overrides(cls: type, name: str) -> bool:
+    """Return ``True`` if a view class overrides a method of the mixin or of ``APIView``, ``False`` otherwise."""
+    original = getattr(Hooks, name, None) or getattr(APIView, name)
+    return getattr(cls, name) is not original

@@ -1,0 +1,44 @@
+"""Read the delivery of a webhook, whose key alone says which event it is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+
+from django.db.models.functions import Now
+from django.http import HttpRequest
+
+from ...claims.claiming import KeyedRequest, database_for
+from ...core.fingerprint import Content
+from ...core.keys import record_id
+from ...core.policy import ResolvedPolicy
+from ...core.scope import build_scope, endpoint_of
+from ...models import IdempotencyKey
+from ...webhooks import WebhookScope
+from ..bodies import lend
+
+
+def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:
+    """Return the request without its payload, in the scope that has its record."""
+    keyed = replace(keyed, content=keyed.content.without_payload(), equivalents=partial(_as_formerly, keyed.content))
+    if not (isinstance(policy.scope, WebhookScope) and policy.scope.hook):
+        return keyed
+    # Up to format 2, all hooks of a provider shared a scope.
+    provider = lend(request, keyed.origin, policy.scope.read_provider, keyed.origin)
+    shared = build_scope(provider, endpoint_of(keyed.scope))
+    if shared == keyed.scope:
+        return keyed
+    records = IdempotencyKey.objects.using(database_for(policy, shared)).filter(pk=record_id(shared, keyed.key))
+    for recorded, scheme in records.exclude(expires_at__lte=Now()).values_list("fingerprint", "fingerprint_scheme"):
+        from ...compat.records.deliveries import is_same_delivery
+
+        if is_same_delivery(keyed, bytes(recorded), scheme, policy.fingerprint):
+            return replace(keyed, scope=shared)
+    return keyed
+
+
+def _as_formerly(whole: Content) -> Iterator[Content]:
+    from ...compat.records.deliveries import contents_of_recipes
+
+    return contents_of_recipes(whole)

@@ -1,0 +1,55 @@
+"""What depends only on the view, the method, the policy and the settings. It is decided once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from django.http import HttpRequest, HttpResponse
+from django.http.response import HttpResponseBase
+
+from ..conf import current
+from ..core.fingerprint import EventRules
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from ..core.scope import endpoint_name
+from ..core.states import RecordedResponse
+from .responses import capture, replay
+
+
+@dataclass(frozen=True)
+class Plan:
+    """How the requests to one endpoint are handled.
+
+    :param capture: returns what is recorded of a response, and ``replay`` makes a response of that again.
+    """
+
+    policy: ResolvedPolicy
+    endpoint: str
+    only_observes: bool
+    is_webhook: bool
+    capture: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse]
+    replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
+
+
+def plan_for(
+    policy: IdempotencyPolicy, view: str, method: str, action: str | None = None, sent_as: str | None = None
+) -> Plan | None:
+    """Return the plan, or None if the policy does not cover the method. The policy keeps its plans.
+
+    :param view: the dotted path of the view.
+    :param sent_as: the method that names the endpoint, if the view has chosen another one than the client.
+    """
+    # A middleware may have taken the method from a header, in small letters.
+    settings, method = current(), method.upper()
+    case = settings, view, method, action, sent_as
+    plan: Plan | None = policy.derived.get(case)
+    if plan is None and method in (resolved := settings.resolve(policy)).methods:
+        plan = policy.derived[case] = Plan(
+            resolved,
+            endpoint_name(view, action, sent_as or method, resolved.endpoint),
+            only_observes=settings.OBSERVE_ONLY,
+            is_webhook=isinstance(resolved.fingerprint, EventRules),
+            capture=capture,
+            replay=replay,
+        )
+    return plan

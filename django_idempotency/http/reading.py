@@ -1,0 +1,132 @@
+"""The first step of a request: read its key, its caller and its content."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from functools import cache, partial
+from typing import Any
+from uuid import uuid4
+
+from django.db import Error as DatabaseFailure
+from django.http import HttpRequest
+
+from ..claims.claiming import KeyedRequest, refuse_outage
+from ..core.errors import (
+    AnonymousScope,
+    IdempotencyError,
+    MalformedKey,
+    MissingKey,
+)
+from ..core.fingerprint import Content, EmptyBody
+from ..core.policy import ResolvedPolicy
+from ..core.request_outcomes import RequestOutcome, outcome_of
+from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
+from ..core.states import IdempotencyMode
+from ..internals.django.requests import parsed_form
+from ..keys import FORM_FIELD
+from ..scopes import by_user, caller_of
+from ..signals import report
+from ..storage.errors import error_class
+from .bodies import BodyLoan, lend, refuse_partial_form
+from .companions.deliveries import as_delivery
+from .plan import Plan
+from .requests import age_on_arrival, place_of_key, read_content, read_key
+
+logger = logging.getLogger("django_idempotency")
+
+
+class Reader:
+    """Reads a request as a plain view gets it. Frameworks override the methods, which are called in this order."""
+
+    request: HttpRequest
+    seen: Any
+    """The request that the view gets, which may be a wrapper of Django's."""
+    args: tuple[Any, ...]
+    kwargs: Mapping[str, Any]
+
+    def read_key(self, policy: ResolvedPolicy) -> str | None:
+        return read_key(self.request, policy.key)
+
+    def read_principal(self, policy: ResolvedPolicy) -> str | None:
+        return (policy.scope or caller_of)(self.request)
+
+    def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
+        user = principal if principal and policy.scope is None else partial(by_user, self.request)
+        return read_content(self.request, user, self.args, self.kwargs, policy)
+
+
+def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
+    """Return the request with its key or, if it runs without a claim, how it is counted.
+
+    :raises IdempotencyError: the request is refused.
+    """
+    try:
+        if plan.only_observes:
+            counted_as = _observe(plan, reader)
+        elif (keyed := _read_keyed(plan, reader)) is not None:
+            return keyed
+        else:
+            counted_as = _accept_without_key(plan, reader.request)
+    except IdempotencyError as error:
+        logger.info("A request to %s is refused: %s.", plan.endpoint, error.slug)
+        if outcome := outcome_of(error):
+            report(outcome, plan.endpoint)
+        raise
+    if plan.policy.mode is not IdempotencyMode.PHASED:
+        return counted_as
+    # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.
+    nobody, content = build_scope(WITHOUT_KEY, plan.endpoint), Content("", "", EmptyBody())
+    return KeyedRequest(nobody, str(uuid4()), content, counted_as=counted_as)
+
+
+def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | None:
+    request, seen, policy = reader.request, reader.seen, plan.policy
+    try:  # Each step can be code of the project, which may query the database or read the body.
+        with BodyLoan(request, seen):
+            if (key := reader.read_key(policy)) is None:
+                if policy.key is not None:
+                    refuse_partial_form(request)  # The key may be in the part that is missing.
+                return None
+            principal = lend(request, seen, reader.read_principal, policy)
+            if names_nobody(principal) and by_user(seen) is None:
+                raise AnonymousScope
+            scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
+            age = age_on_arrival(request, key, policy)  # Last, because a slow upload makes the request older.
+            keyed = KeyedRequest(scope, key, content, age, origin=seen, equivalents=content.as_unparsed)
+            return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
+    except DatabaseFailure as error:
+        refuse_outage(error)
+        raise
+
+
+def _accept_without_key(plan: Plan, request: HttpRequest) -> RequestOutcome:
+    """:raises MissingKey: the policy requires a key."""
+    form = parsed_form(request)  # Only if something has parsed it, as Django's protection against CSRF does.
+    if plan.policy.key is None and isinstance(form, Mapping) and FORM_FIELD in form:
+        logger.warning("A request to %s has a key in its form, which is not read: set key=from_form.", plan.endpoint)
+    if plan.policy.required:
+        raise MissingKey(place_of_key(plan.policy.key))
+    return RequestOutcome.MISSING_KEY
+
+
+def _observe(plan: Plan, reader: Reader) -> RequestOutcome:
+    """Log what the client sent. The setting OBSERVE_ONLY is on."""
+    _warn_that_nothing_is_protected()
+    try:
+        with BodyLoan(reader.request, reader.seen, refuses=False):
+            outcome = RequestOutcome.MISSING_KEY if reader.read_key(plan.policy) is None else RequestOutcome.OBSERVED
+    except MalformedKey:
+        outcome = RequestOutcome.MALFORMED_KEY
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        # The "key" of the policy does not expect such a request. It is only observed, and must go through.
+        cause = error_class(error)  # Its message may quote the client.
+        logger.error("The key of a request to %s could not be read: %s.", plan.endpoint, cause)  # noqa: TRY400
+        outcome = RequestOutcome.MALFORMED_KEY
+    logger.info("A request to %s is only observed, and counted as %s.", plan.endpoint, outcome.value)
+    return outcome
+
+
+@cache
+def _warn_that_nothing_is_protected() -> None:
+    logger.warning("IDEMPOTENCY['OBSERVE_ONLY'] is on: keys are counted, and no request is protected.")

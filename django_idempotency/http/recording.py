@@ -1,0 +1,103 @@
+"""The step after the handler: render its response, and find the status that decides whether it is recorded."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation, ValidationError
+from django.db import Error as DatabaseFailure
+from django.http import (
+    Http404,
+    HttpRequest,
+    HttpResponse,
+)
+from django.http.response import HttpResponseBase
+from django.utils.translation import get_language
+
+from ..claims.claim import HandlerResult
+from ..core.headers import RAISED
+from ..core.outcome_rules import declared_status
+from ..core.states import RecordedResponse
+from ..storage.errors import transient_cause
+from .companions.forms import find_form_errors
+from .companions.sessions import SessionKeeper
+from .plan import Plan
+from .responses import discard
+
+_STATUS_OF = {Http404: 404, PermissionDenied: 403, ValidationError: 400, SuspiciousOperation: 400, BadRequest: 400}
+"""Django's own exceptions, which a project may render as it likes."""
+
+
+def render_and_judge(
+    plan: Plan,
+    request: HttpRequest,
+    response: HttpResponseBase,
+    exception: Exception | None,
+    *,
+    session: SessionKeeper | None,
+    represent: Callable[[HttpResponseBase], HttpResponse] | None,
+) -> tuple[HttpResponseBase, HandlerResult]:
+    """Return the response to send, and what the claim needs to seal it or to release the key."""
+    context = _find_page_context(response)
+    # Before the template, which validates the other forms.
+    have_errors = [] if context is None else [*find_form_errors(request, context)]
+    render = None if represent else getattr(response, "render", None)
+    final: Any = render() if callable(render) else response
+    if not isinstance(final, HttpResponseBase):
+        # Code further out may turn it into a success, as Django Ninja does, although nothing is committed.
+        raise TypeError(
+            f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}. If a "
+            "decorator makes the response, put that below idempotent_view."
+        )
+    if hasattr(request, "LANGUAGE_CODE"):  # On a replay, LocaleMiddleware would name the language of the retry.
+        final.setdefault("Content-Language", get_language() or request.LANGUAGE_CODE)
+    is_success = final.status_code < 400
+
+    def record() -> RecordedResponse:
+        if session and final.status_code < 500:  # as SessionMiddleware decides
+            session.save_with_effect()
+        recorded = plan.capture(represent(final) if represent else final, plan.policy)
+        is_disguised = exception is not None and is_success
+        return replace(recorded, headers=(*recorded.headers, RAISED)) if is_disguised else recorded
+
+    # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
+    # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
+    status = 400 if have_errors and all(have_errors) else final.status_code
+    judged_as = 400 if exception is None and any(have_errors) else _judge(response, exception)
+    return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
+
+
+def _find_page_context(response: Any) -> Any:
+    """Return the context of a page that may show a form again, or None."""
+    if getattr(response, "status_code", None) not in (200, 422):
+        return None
+    renderer = getattr(response, "accepted_renderer", None)
+    # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
+    if getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context"):
+        return response.data
+    return getattr(response, "context_data", None)
+
+
+def _judge(response: HttpResponseBase, exception: BaseException | None) -> int | None:
+    """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
+    if isinstance(exception, DatabaseFailure) and transient_cause(exception):
+        return 503
+    declared = None if exception is None else declared_status(exception)
+    if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
+        return 503
+    if (declared or response.status_code) == 422 and _is_about_input(exception):
+        return 400
+    if exception is None or declared is not None:
+        return None
+    known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
+    # Some projects send every error with status 200, and a code in the body.
+    return 500 if known is None and response.status_code < 400 else known
+
+
+def _is_about_input(exception: BaseException | None) -> bool:
+    """Return ``True`` for a ``ValidationError`` of any package, such as pydantic's, ``False`` otherwise."""
+    names = (cls.__name__ for cls in type(exception).__mro__)
+    return "ValidationError" in names or getattr(exception, "default_code", None) == "invalid"

@@ -1,0 +1,29 @@
+"""What Django does not document about responses, and about the forms on them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+_IS_MARK = re.compile(r"_csp_|.*_exempt$")
+
+
+def copy_marks(source: object, target: object) -> None:
+    """Copy the attributes by which decorators, such as ``xframe_options_exempt``, mark a response for a middleware."""
+    vars(target).update({name: value for name, value in vars(source).items() if _IS_MARK.match(name)})
+
+
+def closers_of(response: object) -> list[Callable[[], object]]:
+    """Return the very list of what closes the streams of a response. ``close()`` would also end the request."""
+    return getattr(response, "_resource_closers", [])
+
+
+def post_render_callbacks(response: Any) -> list[Callable[[Any], Any]]:
+    """Only ``render()`` calls them, and a replay is not rendered."""
+    return list(response._post_render_callbacks)
+
+
+def has_been_validated(form: object) -> bool:
+    """Ask a form, a formset or a serializer. Its ``errors`` would validate it."""
+    return getattr(form, "_errors", None) is not None

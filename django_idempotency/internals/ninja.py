@@ -1,0 +1,56 @@
+"""What Django Ninja does not document."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from typing import Any
+
+from ninja.operation import Operation
+from ninja.signature.utils import get_typed_signature
+from ninja.utils import contribute_operation_callback
+
+
+def checks_of(operation: Operation) -> Any:
+    """Return what authenticates and throttles. Ninja has no hook between that and the validation of arguments."""
+    return operation._run_checks
+
+
+def copy_with_checks(operation: Operation, checks: Callable[..., Any]) -> Any:
+    """Return a copy, because other threads use the operation too. A response of ``checks`` ends the request."""
+    copied: Any = copy(operation)
+    copied._run_checks = checks
+    return copied
+
+
+def handle_errors_by(operation: Operation, handler: Callable[..., Any]) -> Any:
+    """Return a copy whose errors all go to ``handler``. A registered one gets only those that no other takes."""
+    copied: Any = copy(operation)
+    copied.api = copy(operation.api)
+    copied.api.on_exception = handler
+    return copied
+
+
+def copy_signature(function: Any, wrapper: Any) -> None:
+    """Ninja would look up the annotations of the function among the globals of its wrapper."""
+    wrapper.__signature__ = get_typed_signature(function)
+
+
+def on_declaration(function: Any, call: Callable[[Operation], None]) -> None:
+    """A decorator below ``@api.post`` has no other way to its operation before that is mounted."""
+    contribute_operation_callback(function, call)
+
+
+def is_declared(function: Any) -> bool:
+    """Only this mark shows that ``@api.post`` has taken the function already."""
+    return hasattr(function, "_ninja_operation")
+
+
+def is_of_controller(function: Any) -> bool:
+    """The same for the routes of Ninja Extra."""
+    return hasattr(function, "OPERATION_ENDPOINT_KEY")
+
+
+def parameter_names(operation: Operation) -> set[str]:
+    """Return them in small letters, also those in a Schema, which the signature does not show."""
+    return {name.lower() for model in operation.models for name in getattr(model, "__ninja_flatten_map__", ())}
