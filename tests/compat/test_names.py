@@ -239,13 +239,15 @@ from rest_framework.views import APIView
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
+from django_idempotency.webhooks import webhook_policy
 
 class Pay(IdempotencyMixin, APIView):
     def post(self, request):
         return HttpResponse()
 
 charge = operation("charge")(lambda op: op.finish(lambda: op.derived_key("mail")))
-for view in Pay.as_view(), idempotent_view(mode="phased")(lambda request: HttpResponse(charge().data)):
+receive = Pay.as_view(idempotency_policy=webhook_policy("github", hook=lambda request: 1))
+for view in Pay.as_view(), receive, idempotent_view(mode="phased")(lambda request: HttpResponse(charge().data)):
     first, retry = (view(RequestFactory().post("/", headers={"Idempotency-Key": "k"})) for _ in range(2))
     assert "Idempotent-Replayed" in retry
 print([name for name in sys.modules if name.startswith("django_idempotency.compat")])

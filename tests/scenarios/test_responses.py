@@ -7,6 +7,7 @@ import io
 import json
 import zlib
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 from django.db import IntegrityError, connection, transaction
@@ -22,6 +23,7 @@ from django.template import engines
 from django.template.response import TemplateResponse
 from django.urls import path
 from django.views.decorators.gzip import gzip_page
+from rest_framework.response import Response
 
 from django_idempotency import BodyCodec
 from django_idempotency.models import IdempotencyKey
@@ -440,3 +442,16 @@ def test_a_replay_has_the_class_that_a_middleware_may_look_for(site, way, case):
             first, again = site.send(), site.send()
             assert_replays(again, first)
             assert type(again) is cls
+
+
+def test_a_replay_parses_its_body_only_when_its_data_is_read(site):
+    data = {"text": "x" * 1_000_000}
+    site.add(viewset(Handling(acts(lambda *_: Response(data))), {}))
+    body = site.send().content
+    with mock.patch("json.loads", wraps=json.loads) as loads:
+        replay = site.send()
+        assert (replay.content, replay[REPLAYED]) == (body, "true")
+        assert loads.call_args_list.count(mock.call(body)) == 0
+        assert replay.data == data
+        assert replay.data["text"]
+        assert loads.call_args_list.count(mock.call(body)) == 1
