@@ -3,7 +3,7 @@ that the package ships.
 
 python docs/write.py    # after a change; a test fails while a page is out of date
 
-Such a part begins with a line ``<!-- from source: page sizes -->`` and ends with ``<!-- end -->``. The first word
+Such a part begins with a line ``<!-- from source: settings -->`` and ends with ``<!-- end -->``. The first word
 is the name of a function below, and the others are its arguments.
 """
 
@@ -329,14 +329,10 @@ def code(path: str, name: str = "") -> str:
     return f"```python\n{text.strip()}\n```"
 
 
-def page(name: str) -> str:
-    """A page that a benchmark has written."""
-    return (DOCS / "_generated" / f"{name}.md").read_text(encoding="utf-8")
-
-
 def space() -> str:
     """What a million requests a day take, by the measured sizes of records."""
-    rows = re.findall(r"^\| (\d+) \| as it is \| (\d+) ", page("sizes"), re.MULTILINE)
+    measured = (DOCS / "benchmark.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (\d+) \| as it is \| (\d+) ", measured, re.MULTILINE)
     sizes = {int(body): int(taken) for body, taken in rows}
 
     def gigabytes(taken: int, days: int) -> str:
@@ -370,7 +366,6 @@ PARTS: dict[str, Callable[..., str]] = {
     "api": api,
     "brief": brief,
     "code": code,
-    "page": page,
     "space": space,
     "on-screen": on_screen,
 }

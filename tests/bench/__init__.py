@@ -1,5 +1,5 @@
-"""What protection costs: a fresh-key POST under gunicorn, beside a hand-written floor. Not collected as tests.
+"""What protection costs, beside a release, a hand-written floor and other packages. Not collected as tests.
 
-``python -m tests.bench`` runs it (``tox -e bench``). ``views`` holds what is compared, ``floor`` and ``floor.sql`` the
-least that one could write by hand for the same promise, ``load`` sends, ``report`` tells.
+``views`` holds what is compared, and ``cases`` what is sent to it. ``workers`` starts a ``worker`` for each version of
+the package, ``measure`` gives them turns, and ``comparison`` makes the tables.
 """

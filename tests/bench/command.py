@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
+import sys
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -11,6 +13,9 @@ from pathlib import Path
 from example_project.demo.postgres import database_url
 
 from .database import database
+from .report import machine
+
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "benchmark.md"
 
 
 def run(
@@ -21,11 +26,11 @@ def run(
     settings: str = "tests.bench.settings",
     within: Callable[[], AbstractContextManager[None]] = database,
 ) -> None:
-    """Print a report, and write it where ``--output`` says.
+    """Print a report, with its command and machine. ``--write`` puts it into the manual.
 
     :param durable: commits are waited for as in production, by PostgreSQL's own settings.
     """
-    parser.add_argument("--output", type=Path, help="file for the report")
+    parser.add_argument("--write", action="store_true", help="replace its part of docs/benchmark.md")
     options = parser.parse_args()
     database_url(durable=durable)
     os.environ["DJANGO_SETTINGS_MODULE"] = settings
@@ -34,7 +39,16 @@ def run(
 
     django.setup()
     with within():
-        text = "\n".join(report(options)) + "\n"
-    print(text)
-    if options.output is not None:
-        options.output.write_text(text, encoding="utf-8")
+        command = " ".join([parser.prog, *(shlex.quote(each) for each in sys.argv[1:] if each != "--write")])
+        text = "\n".join([f"`{command}` on {machine()}.", "", *report(options)]).strip()
+        print(text)
+    if options.write:
+        _write(parser.prog.rpartition(".")[2], text)
+
+
+def _write(part: str, text: str) -> None:
+    before, begin, rest = PAGE.read_text(encoding="utf-8").partition(f"<!-- measured: {part} -->")
+    _, end, after = rest.partition("<!-- end measured -->")
+    if not end:
+        raise SystemExit(f"{PAGE} has no part from <!-- measured: {part} --> to <!-- end measured -->.")
+    PAGE.write_text(f"{before}{begin}\n\n{text}\n\n{end}{after}", encoding="utf-8")

@@ -12,13 +12,14 @@ from dataclasses import dataclass
 from statistics import median
 
 from django.http import HttpRequest, HttpResponse
+from django.urls import include, path
 
 from django_idempotency.monitoring import counting, prometheus
 from django_idempotency.signals import counted
 from example_project.demo.serving import ApiServer
 
 from . import processor
-from .load import exchange, send
+from .load import GUNICORN, exchange, send
 from .report import interval
 
 PATH = "/atomic/"
@@ -58,10 +59,13 @@ def listen(request: HttpRequest) -> HttpResponse:
     return HttpResponse(status=201)
 
 
-def measure(rounds: int, environment: dict[str, str]) -> list[Turns]:
-    with ApiServer(environment, workers=1, threads=1) as server:
+urlpatterns = [path("listen/", listen), path("", include("tests.bench.urls"))]
+
+
+def measure(rounds: int) -> list[Turns]:
+    with ApiServer({**GUNICORN, "BENCH_URLS": __name__}, workers=1, threads=1) as server:
         # Connections, plans and caches.
-        send(server.address, PATH, 50, replay=False)
+        send(server.address, PATH, 50)
         workers = processor.workers(server.pid)
         return [{each: _turn(server, workers, each) for each in _shuffled()} for _ in range(rounds)]
 
@@ -72,9 +76,9 @@ def _shuffled() -> list[str]:
 
 def _turn(server: ApiServer, workers: list[int], listener: str) -> Request:
     query = listener.replace(" ", "+")
-    exchange(server.address, f"GET /listen/?to={query} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode(), replayed=False)
+    exchange(server.address, f"GET /listen/?to={query} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
     before = processor.seconds(workers)
-    (latency,), _, _ = send(server.address, PATH, 1, replay=False)
+    (latency,), _, _ = send(server.address, PATH, 1)
     return Request(latency, processor.seconds(workers) - before)
 
 

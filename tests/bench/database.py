@@ -1,4 +1,4 @@
-"""The database that is measured on."""
+"""The databases that are measured on."""
 
 from __future__ import annotations
 
@@ -6,32 +6,39 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from django.core.management import call_command
+from django.db import connection, connections
+
 
 @contextmanager
 def database() -> Iterator[None]:
     """Tables of the benchmark's own, gone when it ends."""
-    from django.core.management import call_command
-    from django.db import connection, connections
+    with created(connection.settings_dict["NAME"]):
+        make_tables()
+        yield
 
-    from . import peer_views
 
-    _drop_databases()
-    with connection._nodb_cursor() as cursor:
-        cursor.execute(f'CREATE DATABASE "{connection.settings_dict["NAME"]}"')
+@contextmanager
+def created(name: str, template: str = "template1") -> Iterator[None]:
+    drop = f'DROP DATABASE IF EXISTS "{name}"'
+    _on_server(drop)
+    _on_server(f'CREATE DATABASE "{name}" TEMPLATE "{template}"')
     try:
-        call_command("migrate", run_syncdb=True, verbosity=0)
-        with connection.cursor() as cursor:
-            cursor.execute(Path(__file__).with_name("floor.sql").read_text(encoding="utf-8"))
-        peer_views.prepare()
         yield
     finally:
-        connections.close_all()
-        _drop_databases()
+        _on_server(drop)
 
 
-def _drop_databases() -> None:
-    from django.db import connection, connections
+def make_tables() -> None:
+    from . import peer_views
 
+    call_command("migrate", run_syncdb=True, verbosity=0)
+    with connection.cursor() as cursor:
+        cursor.execute(Path(__file__).with_name("floor.sql").read_text(encoding="utf-8"))
+    peer_views.prepare()
+
+
+def _on_server(statement: str) -> None:
+    connections.close_all()
     with connection._nodb_cursor() as cursor:
-        for each in connections.all():
-            cursor.execute(f'DROP DATABASE IF EXISTS "{each.settings_dict["NAME"]}"')
+        cursor.execute(statement)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from statistics import median, quantiles
 from uuid import uuid4
 
@@ -11,6 +12,8 @@ from django.db import connections, transaction
 
 from django_idempotency.core.states import ClaimRow, IdempotencyMode, Verdict
 from django_idempotency.storage import store_for
+
+from .database import created
 
 EMPTY, FILLED = "default", "filled"
 
@@ -28,16 +31,15 @@ FROM generate_series(1, %s) AS n
 """
 
 
-def fill(rows: int) -> None:
+@contextmanager
+def filled(rows: int) -> Iterator[None]:
     """A copy of the benchmark's database, as empty as it is now, with ``rows`` sealed ones."""
     names = [connections[alias].settings_dict["NAME"] for alias in (EMPTY, FILLED)]
-    connections.close_all()
-    with connections[EMPTY]._nodb_cursor() as cursor:
-        cursor.execute(f'CREATE DATABASE "{names[1]}" TEMPLATE "{names[0]}"')
-    with connections[FILLED].cursor() as cursor:
+    with created(names[1], template=names[0]), connections[FILLED].cursor() as cursor:
         cursor.execute(_FILL, (rows, rows))
         cursor.execute("VACUUM ANALYZE")
         cursor.execute("CHECKPOINT")
+        yield
 
 
 def measure(rounds: int, claims: int = 100) -> tuple[list[float], list[float]]:

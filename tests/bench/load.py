@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 Address = tuple[str, int]
 
+GUNICORN = {"DJANGO_SETTINGS_MODULE": "tests.bench.settings", "GUNICORN_CMD_ARGS": "--worker-class sync"}
+
 
 @dataclass(frozen=True)
 class Block:
@@ -42,45 +44,42 @@ class Clients:
     def __exit__(self, *exc_info: object) -> None:
         self._pool.shutdown()
 
-    def block(self, path: str, requests: int, *, replay: bool = False) -> Block:
-        """Let each client send ``requests`` POSTs, under a new key each, or all under one that was used before."""
-        tasks = [self._pool.submit(send, self._address, path, requests, replay) for _ in range(self.count)]
+    def block(self, path: str, requests: int) -> Block:
+        """Let each client send ``requests`` POSTs, under a new key each."""
+        tasks = [self._pool.submit(send, self._address, path, requests) for _ in range(self.count)]
         parts = [task.result() for task in tasks]
         elapsed = max(end for _, _, end in parts) - min(start for _, start, _ in parts)
         return Block([latency for latencies, _, _ in parts for latency in latencies], elapsed)
 
 
-def send(address: Address, path: str, requests: int, replay: bool) -> tuple[list[float], float, float]:
+def send(address: Address, path: str, requests: int) -> tuple[list[float], float, float]:
     """One request after the other: seconds for each, and when the first began and the last ended."""
-    messages = list(_messages(path, requests, replay))
-    if replay:
-        exchange(address, messages[0], replayed=False)
+    messages = list(_messages(path, requests))
     latencies = []
     start = time.perf_counter()
     for message in messages:
         before = time.perf_counter()
-        exchange(address, message, replayed=replay)
+        exchange(address, message)
         latencies.append(time.perf_counter() - before)
     return latencies, start, time.perf_counter()
 
 
-def _messages(path: str, requests: int, replay: bool) -> Iterator[bytes]:
-    key = str(uuid4())
+def _messages(path: str, requests: int) -> Iterator[bytes]:
     for number in range(requests):
-        body = json.dumps({"amount": 1250, "currency": "EUR", "reference": f"order-{0 if replay else number}"})
+        body = json.dumps({"amount": 1250, "currency": "EUR", "reference": f"order-{number}"})
         head = (
             f"POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json\r\n"
-            f"Accept: application/json\r\nIdempotency-Key: {key if replay else uuid4()}\r\n"
+            f"Accept: application/json\r\nIdempotency-Key: {uuid4()}\r\n"
             f"Content-Length: {len(body)}\r\n\r\n"
         )
         yield (head + body).encode()
 
 
-def exchange(address: Address, message: bytes, *, replayed: bool) -> None:
+def exchange(address: Address, message: bytes) -> None:
     # gunicorn's sync workers close the connection after each answer, so a plain socket is the whole client: one that
     # parsed more would compete with the server for the processor.
     with socket.create_connection(address, timeout=30) as connection:
         connection.sendall(message)
         answer = b"".join(iter(lambda: connection.recv(65536), b""))
-    if not answer.startswith(b"HTTP/1.1 201 ") or (b"\r\nIdempotent-Replayed: true\r\n" in answer) != replayed:
+    if not answer.startswith(b"HTTP/1.1 201 ") or b"\r\nIdempotent-Replayed: true\r\n" in answer:
         raise RuntimeError(f"Not the expected answer: {answer[:2000]!r}")

@@ -1,75 +1,91 @@
-"""The variants, and rounds in which each of them has its turn."""
+"""The variants, and how each of them has its turn."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+from typing import TypeVar
 
 from example_project.demo.serving import ApiServer
 
-from . import processor
-from .load import Block, Clients
+from . import callgrind, worker
+from .cases import REPLAY, WARM, Case
+from .load import GUNICORN, Clients
 from .peers import INSTALLED
+from .workers import Worker, started
+
+T = TypeVar("T")
+
+UNPROTECTED = "/unprotected/"
+SERVING_WORKERS = 2
 
 
 @dataclass(frozen=True)
 class Variant:
-    """What is compared. ``floor`` names the variant that does the same by hand."""
-
     name: str
     path: str
-    floor: str | None = None
-    replay: bool = False
+    worker: Worker
+
+    def takes(self, case: Case) -> bool:
+        return not (case.replay and self.path == UNPROTECTED)
 
 
-UNPROTECTED = Variant("unprotected", "/unprotected/")
-FLOOR_ATOMIC = Variant("floor, ATOMIC", "/floor-atomic/")
-FLOOR_LEASED = Variant("floor, LEASED", "/floor-leased/")
-PEERS = tuple(Variant(f"{name} {number}", f"/{name}/") for name, number in INSTALLED.items())
-FLOOR_REPLAY = Variant("floor, replay", "/floor-atomic/", replay=True)
-VARIANTS = (
-    UNPROTECTED,
-    FLOOR_ATOMIC,
-    Variant("ATOMIC", "/atomic/", FLOOR_ATOMIC.name),
-    FLOOR_LEASED,
-    Variant("LEASED", "/leased/", FLOOR_LEASED.name),
-    *PEERS,
-    FLOOR_REPLAY,
-    Variant("replay", "/atomic/", FLOOR_REPLAY.name, replay=True),
-)
+def variants(today: Worker, other: Worker, commit: str) -> list[Variant]:
+    return [
+        Variant("unprotected", UNPROTECTED, today),
+        Variant("floor", "/floor-atomic/", today),
+        Variant("floor, LEASED", "/floor-leased/", today),
+        Variant("ATOMIC", "/atomic/", today),
+        Variant("LEASED", "/leased/", today),
+        Variant(f"{commit}, unprotected", UNPROTECTED, other),
+        Variant(f"{commit}, ATOMIC", "/atomic/", other),
+        Variant(f"{commit}, LEASED", "/leased/", other),
+        *(Variant(name, f"/{name}/", today) for name in INSTALLED),
+    ]
 
 
-@dataclass(frozen=True)
-class Turn:
-    """One block of one variant, with the processor time of one request, in seconds."""
-
-    block: Block
-    application: float
-    database: float
-
-
-Round = dict[str, Turn]
+def in_workers(
+    among: Sequence[Variant], probe: Callable[[str, Case], T], case: Case, rounds: int = 1
+) -> dict[Variant, list[T]]:
+    among = [each for each in among if each.takes(case)]
+    for each in among:
+        each.worker.call(worker.warm_up, each.path, case)
+    return _in_turns(among, rounds, lambda each: each.worker.call(probe, each.path, case))
 
 
-def rounds(server: ApiServer, count: int, *, clients: int, requests: int) -> list[Round]:
-    """``count`` rounds; in each, every variant has one block of ``requests`` for each client, in random order."""
-    with Clients(server.address, clients) as sending:
-        # Connections, plans and caches are made in a round that does not count.
-        _round(server, sending, 2 * requests)
-        return [_round(server, sending, requests) for _ in range(count)]
+def instructions(among: Sequence[Variant]) -> dict[Case, dict[Variant, list[float]]]:
+    counts: dict[Case, dict[Variant, list[float]]] = {WARM: {}, REPLAY: {}}
+
+    def count(like: Worker) -> None:
+        wanted = [(each, case) for case in counts for each in among if each.worker is like and each.takes(case)]
+        with TemporaryDirectory() as name, started(like.root, like.database, callgrind.command(Path(name))) as counted:
+            for each, case in wanted:
+                counted.call(worker.warm_up, each.path, case)
+            for each, case in wanted:
+                counts[case][each] = [counted.call(worker.instructions, each.path, case, Path(name))]
+
+    # Side by side, since load does not move a count.
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(count, {each.worker for each in among}))
+    return counts
 
 
-def _round(server: ApiServer, clients: Clients, requests: int) -> Round:
-    return {each.name: _turn(server, clients, each, requests) for each in random.sample(VARIANTS, len(VARIANTS))}
+def throughput(among: Sequence[Variant], rounds: int, clients: int) -> dict[Variant, float]:
+    """Requests a second of this tree under gunicorn."""
+    with ApiServer(GUNICORN, workers=SERVING_WORKERS, threads=1) as server, Clients(server.address, clients) as sending:
+        rates = _in_turns(among, rounds + 1, lambda each: sending.block(each.path, WARM.requests).throughput)
+    # The first round warms up.
+    return {each: median(values[1:]) for each, values in rates.items()}
 
 
-def _turn(server: ApiServer, clients: Clients, variant: Variant, requests: int) -> Turn:
-    workers, backends = processor.workers(server.pid), processor.backends()
-    application, database = processor.seconds(workers), processor.seconds(backends)
-    block = clients.block(variant.path, requests, replay=variant.replay)
-    sent = len(block.latencies) + variant.replay * clients.count
-    return Turn(
-        block,
-        (processor.seconds(workers) - application) / sent,
-        (processor.seconds(backends) - database) / sent,
-    )
+def _in_turns(among: Sequence[Variant], rounds: int, turn: Callable[[Variant], T]) -> dict[Variant, list[T]]:
+    results: dict[Variant, list[T]] = {each: [] for each in among}
+    for _ in range(rounds):
+        for each in random.sample(among, len(among)):
+            results[each].append(turn(each))
+    return results

@@ -1,14 +1,13 @@
 """What it takes to remove a day of records, and what claims feel of it: by dropping its partition, and by DELETE.
 
 python -m tests.bench.pruning                         # a few minutes, 4 GB of disk, quiet machine wanted
-python -m tests.bench.pruning --output report.md
+python -m tests.bench.pruning --write
 """
 
 from __future__ import annotations
 
 import argparse
 import multiprocessing
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -65,10 +64,6 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
     from . import report
 
     rows, size = _measure(options.rows)
-    yield f"`{' '.join(['python -m tests.bench.pruning', *sys.argv[1:]])}` on:"
-    yield ""
-    yield from (f"- {fact}" for fact in report.machine())
-    yield ""
     yield (
         f"Each day has {options.rows:,} records, {size / 1e6:,.0f} MB with its index. Beside it, {CLIENTS} clients "
         "claim and seal one key after the other, each in a transaction:"

@@ -1,13 +1,12 @@
 """How long the admin's pages about keys take beside many sealed records.
 
 python -m tests.bench.screens                       # ten million of them; some minutes to make, and 7 GB
-python -m tests.bench.screens --output docs/_generated/screens.md
+python -m tests.bench.screens --write
 """
 
 from __future__ import annotations
 
 import argparse
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -115,8 +114,6 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
     from django.db import connection
     from django.test import Client
 
-    from .report import machine
-
     rows, rounds = options.sealed, options.rounds
     _fill(rows)
     client = Client(SERVER_NAME="127.0.0.1")
@@ -126,10 +123,6 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
             "SELECT pg_size_pretty(sum(pg_total_relation_size(relid))) FROM pg_partition_tree('idempotency_key')"
         )
         (size,) = cursor.fetchone()
-    yield f"`{' '.join(['python -m tests.bench.screens', *sys.argv[1:]])}` on:"
-    yield ""
-    yield from (f"- {fact}" for fact in machine())
-    yield ""
     yield (
         f"Beside {rows:,} sealed records of {ROUTES} endpoints ({size}), {CLAIMS} claims in flight, and 14 days of "
         "counts with five outcomes on each endpoint in each minute. "

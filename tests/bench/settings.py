@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from example_project.settings import *  # noqa: F403
-from example_project.settings import DATABASES, INSTALLED_APPS
+from example_project.settings import DATABASES, INSTALLED_APPS, env
 
 from . import peers
 
 INSTALLED_APPS = [*INSTALLED_APPS, "tests.bench", *peers.APPS]
 # The defaults: a peer reads the same setting, and refuses what it does not know.
 IDEMPOTENCY = {}
-ROOT_URLCONF = "tests.bench.urls"
+ROOT_URLCONF = env.str("BENCH_URLS", default="tests.bench.urls")
 MIDDLEWARE = ["django.middleware.security.SecurityMiddleware", "django.middleware.common.CommonMiddleware"]
 
 # Dropped at the end, so never the one that was named. "filled" is a copy with many sealed rows (growth.py).
-DATABASES["default"] |= {"NAME": f"{DATABASES['default']['NAME']}_bench", "CONN_MAX_AGE": None}
+DATABASES["default"]["NAME"] = env.str("BENCH_DATABASE", default=f"{DATABASES['default']['NAME']}_bench")
+DATABASES["default"]["CONN_MAX_AGE"] = None
 DATABASES["default"]["ATOMIC_REQUESTS"] = False
 DATABASES["filled"] = {**DATABASES["default"], "NAME": f"{DATABASES['default']['NAME']}_filled"}

@@ -1,7 +1,7 @@
 """What a sealed record takes on disk, with bodies of several sizes, as they are and compressed.
 
 python -m tests.bench.sizes                         # a minute
-python -m tests.bench.sizes --output report.md
+python -m tests.bench.sizes --write
 """
 
 from __future__ import annotations
@@ -50,10 +50,6 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
     from . import report
 
     rows: int = options.rows
-    yield "`python -m tests.bench.sizes --output docs/_generated/sizes.md` on:"
-    yield ""
-    yield from (f"- {each}" for each in report.machine())
-    yield ""
     yield f"{rows:,} records of each kind, with UUIDs as keys, sealed as requests seal them. Bytes a record:"
     yield ""
     lines = []

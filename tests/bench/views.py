@@ -19,6 +19,7 @@ from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 
 from . import floor
+from .cases import WITH_LARGE_ANSWER, lines
 from .models import Entry, Payment
 
 
@@ -45,6 +46,8 @@ def pay(request: Request) -> Response:
     asked.is_valid(raise_exception=True)
     payment = asked.save()
     Entry(payment=payment, amount=payment.amount).save()
+    if payment.reference == WITH_LARGE_ANSWER:
+        return Response({**asked.data, "lines": lines(1_000_000)}, status=201)
     return Response(asked.data, status=201)
 
 

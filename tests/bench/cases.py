@@ -1,0 +1,48 @@
+"""The kinds of request that are measured."""
+
+from __future__ import annotations
+
+import json
+import random
+from dataclasses import dataclass
+from functools import cache
+
+WITH_LARGE_ANSWER = "large"
+"""The reference of a payment that the view answers with 1 MB."""
+
+
+@dataclass(frozen=True)
+class Case:
+    name: str
+    requests: int
+    """In one turn of a round: fewer where they are slow."""
+    replay: bool = False
+    conn_max_age: int | None = None
+    reference: str = "order"
+    request_bytes: int = 0
+
+    def body(self) -> bytes:
+        more = {"lines": lines(self.request_bytes)} if self.request_bytes else {}
+        return _compact({"amount": 1250, "currency": "EUR", "reference": self.reference, **more})
+
+
+WARM = Case("warm", 15)
+COLD = Case("cold", 4, conn_max_age=0)
+REPLAY = Case("replay", 10, replay=True)
+LARGE_REQUEST = Case("100 kB request", 3, request_bytes=100_000)
+LARGE_REPLAY = Case("1 MB replay", 2, replay=True, reference=WITH_LARGE_ANSWER)
+
+
+@cache
+def lines(size: int) -> list[dict[str, object]]:
+    """About ``size`` bytes of JSON as APIs have it: names that repeat, values that do not."""
+    dice = random.Random(1)
+    made: list[dict[str, object]] = []
+    while size > 0:
+        made.append({"sku": dice.randbytes(8).hex(), "count": dice.randrange(100), "price": dice.randrange(9999) / 100})
+        size -= len(_compact(made[-1])) + 1
+    return made
+
+
+def _compact(data: object) -> bytes:
+    return json.dumps(data, separators=(",", ":")).encode()

@@ -1,0 +1,113 @@
+"""What runs in a measured process: it calls the WSGI application, with the package of its working directory."""
+
+from __future__ import annotations
+
+import sys
+import time
+import tracemalloc
+from contextlib import suppress
+from functools import cache
+from io import BytesIO
+from multiprocessing.connection import Connection
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+from uuid import uuid4
+from wsgiref.util import setup_testing_defaults
+
+from django.core.wsgi import get_wsgi_application
+from django.db import connection
+
+import django_idempotency
+
+from . import callgrind, way
+from .cases import Case
+
+_application = cache(get_wsgi_application)
+
+
+class Caller:
+    """Sends one case to one view, and checks that the view ran or was replayed, as the case says."""
+
+    def __init__(self, path: str, case: Case) -> None:
+        self._body, self._replay, self._key = case.body(), case.replay, str(uuid4())
+        self._last = b""
+        self._environ: dict[str, Any] = {
+            "REQUEST_METHOD": "POST",
+            "PATH_INFO": path,
+            "CONTENT_TYPE": "application/json",
+            "CONTENT_LENGTH": str(len(self._body)),
+            "HTTP_ACCEPT": "application/json",
+        }
+        setup_testing_defaults(self._environ)
+
+    def post(self) -> None:
+        key = self._key if self._replay else str(uuid4())
+        environ = {**self._environ, "HTTP_IDEMPOTENCY_KEY": key, "wsgi.input": BytesIO(self._body)}
+        response = _application()(environ, lambda status, headers: None)
+        # It begins with the id of the payment. A package that renders a replay anew may add spaces.
+        payment = b"".join(response)[:200].replace(b" ", b"").partition(b",")[0]
+        response.close()
+        if response.status_code != 201 or (self._last and (payment == self._last) != self._replay):
+            raise RuntimeError(f"Not the expected answer from {environ['PATH_INFO']}: {response}, {payment!r}")
+        self._last = payment
+
+
+_caller = cache(Caller)
+
+
+class Seconds(NamedTuple):
+    clock: float
+    processor: float
+
+
+def warm_up(path: str, case: Case) -> None:
+    """Make connections, plans and caches. This comes before each measurement of a case."""
+    if connection.settings_dict["CONN_MAX_AGE"] != case.conn_max_age:
+        connection.close()
+        connection.settings_dict["CONN_MAX_AGE"] = case.conn_max_age
+    for _ in range(case.requests + 1):
+        _caller(path, case).post()
+
+
+def seconds(path: str, case: Case) -> Seconds:
+    caller, clock, processor = _caller(path, case), [], []
+    for _ in range(case.requests):
+        began, used = time.perf_counter(), time.process_time()
+        caller.post()
+        clock.append(time.perf_counter() - began)
+        processor.append(time.process_time() - used)
+    return Seconds(median(clock), median(processor))
+
+
+def instructions(path: str, case: Case, folder: Path) -> float:
+    # The median leaves out a request that meets the garbage collector or a background thread.
+    return median(callgrind.count(folder, _caller(path, case).post) for _ in range(5))
+
+
+def peak_bytes(path: str, case: Case) -> float:
+    """Of what Python allocates. The buffers of libpq are not among it."""
+    caller, peaks = _caller(path, case), []
+    for _ in range(3):
+        tracemalloc.start()
+        caller.post()
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
+    return median(peaks)
+
+
+def calls(path: str, case: Case) -> way.Way:
+    with way.recorded() as walked:
+        _caller(path, case).post()
+    return walked
+
+
+def serve() -> None:
+    """Call the functions that the owner sends, until it closes the pipe or dies."""
+    if Path(django_idempotency.__file__).resolve().parent != way.PACKAGE:
+        raise RuntimeError(f"{django_idempotency.__file__} was imported in place of {way.PACKAGE}.")
+    _application()
+    with Connection(int(sys.argv[1])) as pipe, suppress(EOFError):
+        while True:
+            function, arguments = pipe.recv()
+            pipe.send(function(*arguments))

@@ -1,0 +1,61 @@
+"""The versions of the package that are compared, and processes that run them."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TypeVar, cast
+
+from django.db import connection
+
+from tests.support.releases import ROOT, export
+
+from . import database
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Worker:
+    root: Path
+    database: str
+    pipe: Connection
+
+    def call(self, function: Callable[..., T], *arguments: object) -> T:
+        self.pipe.send((function, arguments))
+        try:
+            return cast("T", self.pipe.recv())
+        except EOFError:
+            raise SystemExit("A measured process has ended. Its error is above.") from None
+
+
+@contextmanager
+def started(root: Path, database_name: str, under: Sequence[str] = ()) -> Iterator[Worker]:
+    ours, theirs = Pipe()
+    command = [*under, sys.executable, "-c", "from tests.bench.worker import serve; serve()", str(theirs.fileno())]
+    # With random hashes, the same look-up takes other instructions in each process.
+    environment = {**os.environ, "BENCH_DATABASE": database_name, "PYTHONHASHSEED": "0"}
+    with subprocess.Popen(command, cwd=root, env=environment, pass_fds=[theirs.fileno()]), ours:
+        theirs.close()
+        yield Worker(root, database_name, ours)
+
+
+@contextmanager
+def today_and(commit: str) -> Iterator[tuple[Worker, Worker]]:
+    """A worker of this tree, and one of the commit: with today's benchmark, on tables from its own migrations."""
+    name = connection.settings_dict["NAME"]
+    with TemporaryDirectory() as folder, database.created(f"{name}_other"):
+        root = export(commit, Path(folder))
+        shutil.copytree(Path(__file__).parent, root / "tests" / "bench", dirs_exist_ok=True)
+        with started(ROOT, name) as today, started(root, f"{name}_other") as other:
+            other.call(database.make_tables)
+            yield today, other
