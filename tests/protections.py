@@ -97,7 +97,7 @@ EXPECTED_IN = {
     "fingerprint": "tests/scenarios/test_table.py",
     "principal in the scope": "tests/unit/test_scope.py",
     "users without an id": "tests/unit/test_scopes.py",
-    "path": "tests/unit/test_requests.py",
+    "path": "tests/scenarios/test_callers.py",
     "lease check": "tests/integration/test_store.py",
     "review": "tests/scenarios/test_phased.py",
     "announcement of a call": "tests/integration/test_operation_runs.py",

@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 from django.views import View
 
 from ..internals.django.decorators import decorators_in
+from ..internals.ninja_marks import OF_CONTROLLER, OF_OPERATION
 from ..internals.python import defining_module, has_name
 from .layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute, reachable_from
 
@@ -121,7 +122,7 @@ def is_ninja_operation(layer: Any) -> bool:
     """Return ``True`` for an operation of Django Ninja or a route of Ninja Extra, ``False`` otherwise."""
     # Ninja is not imported for this, because it is an extra. Its views are functions, or methods of operations.
     owners = (layer, *type(getattr(layer, "__self__", None)).__mro__)
-    is_declared = any(own_attribute(layer, name) for name in ("_ninja_operation", "OPERATION_ENDPOINT_KEY"))
+    is_declared = any(own_attribute(layer, name) for name in (OF_OPERATION, OF_CONTROLLER))
     return is_declared or any(getattr(owner, "__module__", None) == "ninja.operation" for owner in owners)
 
 

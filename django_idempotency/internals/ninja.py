@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from copy import copy
 from typing import Any
 
-from ninja.operation import Operation
+from ninja.operation import Operation, PathView
 from ninja.signature.utils import get_typed_signature
 from ninja.utils import contribute_operation_callback
+
+from .ninja_marks import OF_CONTROLLER, OF_OPERATION
+from .python import closure_of
 
 
 def checks_of(operation: Operation) -> Any:
@@ -43,14 +46,26 @@ def on_declaration(function: Any, call: Callable[[Operation], None]) -> None:
 
 def is_declared(function: Any) -> bool:
     """Only this mark shows that ``@api.post`` has taken the function already."""
-    return hasattr(function, "_ninja_operation")
+    return hasattr(function, OF_OPERATION)
 
 
 def is_of_controller(function: Any) -> bool:
     """The same for the routes of Ninja Extra."""
-    return hasattr(function, "OPERATION_ENDPOINT_KEY")
+    return hasattr(function, OF_CONTROLLER)
 
 
 def parameter_names(operation: Operation) -> set[str]:
     """Return them in small letters, also those in a Schema, which the signature does not show."""
     return {name.lower() for model in operation.models for name in getattr(model, "__ninja_flatten_map__", ())}
+
+
+def operations_in(layers: Iterable[Any]) -> Iterator[Operation]:
+    """Yield the operations behind the layers of a view. The function in the URLconf has them only in its closure."""
+    for layer in layers:
+        for value in closure_of(layer).values():
+            yield from value.operations if issubclass(type(value), PathView) else ()
+
+
+def authenticates(operation: Operation) -> bool:
+    """Only this list also has the ``auth`` that an operation inherits from its router or API."""
+    return bool(operation.auth_callbacks)

@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 from django.http import HttpRequest
+from rest_framework.permissions import OR, OperandHolder
 from rest_framework.request import Request
 
 
 def django_request(request: Request) -> HttpRequest:
     """Return the request inside. The wrapper passes on only what is read, and would parse the body."""
     return request._request
+
+
+def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
+    """Apply ``holds`` to the classes in ``A | B`` and ``A & B``. Only a request could evaluate them otherwise."""
+    if not isinstance(permission, OperandHolder):
+        return holds(permission)
+    operator: Any = permission.operator_class
+    results = (evaluate_permission(each, holds) for each in (permission.op1_class, permission.op2_class))
+    return any(results) if operator is OR else all(results)

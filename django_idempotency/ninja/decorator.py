@@ -19,12 +19,12 @@ from ..conf import current
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
 from ..http.asynchronous import needs_thread, to_async
 from ..http.atomic_requests import transactions_of
-from ..http.layers import dotted_path
+from ..http.layers import dotted_path, layers_of
 from ..http.openapi import PROBLEM, with_contract
 from ..http.validation import find_access_decorator, validate_name
 from ..internals import ninja as internals
+from ..internals.ninja import operations_in
 from .guard import Guard, is_in_force
-from .operations import find_operations
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -90,7 +90,7 @@ def _guard(run: Any, name: str, policy: IdempotencyPolicy) -> Any:
 
     def create_guard(request: HttpRequest, arguments: dict[str, Any]) -> Guard:
         _refuse_access_control(operation.view_func, name)  # add_decorator() of a router comes after the declaration
-        transactions = transactions_of(request, lambda callback: operation in find_operations(callback))
+        transactions = transactions_of(request, lambda callback: operation in operations_in(layers_of(callback)))
         return Guard(name, policy, request, arguments, transactions)
 
     def guarded(request: HttpRequest, **arguments: Any) -> HttpResponseBase:

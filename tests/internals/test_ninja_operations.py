@@ -1,43 +1,15 @@
 import pytest
-from django.http import HttpResponse
+from ninja import NinjaAPI
 
-ninja = pytest.importorskip("ninja")
+from django_idempotency.http.layers import layers_of
+from django_idempotency.internals.ninja import authenticates, operations_in
 
-from django_idempotency.internals import ninja as internals  # noqa: E402
-
-
-def declare(function, **options):
-    found = []
-    internals.on_declaration(function, found.append)
-    ninja.Router().post("/", **options)(function)
-    found[0].api = ninja.NinjaAPI()
-    return found[0]
+pytestmark = pytest.mark.full
 
 
-def test_a_declared_function_is_known_as_one():
-    def pay(request): ...
-
-    assert not internals.is_declared(pay)
-    declare(pay)
-    assert internals.is_declared(pay)
-    assert not internals.is_of_controller(pay)
-
-
-def test_a_wrapper_has_the_parameters_of_its_function():
-    def pay(request, key: "ninja.Header[str]"): ...
-    def wrapper(*args, **kwargs): ...
-
-    internals.copy_signature(pay, wrapper)
-    assert internals.parameter_names(declare(wrapper)) == {"key"}
-
-
-def test_only_the_copy_of_an_operation_has_other_checks(rf):
-    operation = declare(lambda request: HttpResponse(), auth=lambda request: None)
-    assert internals.copy_with_checks(operation, lambda request: None).run(rf.post("/")).status_code == 200
-    assert internals.checks_of(operation)(rf.post("/")).status_code == 401
-
-
-def test_only_the_copy_of_an_operation_has_another_handler_of_errors(rf):
-    operation = declare(lambda request: HttpResponse(), auth=lambda request: None)
-    handled = internals.handle_errors_by(operation, lambda request, error: HttpResponse(status=418))
-    assert [each.run(rf.post("/")).status_code for each in (handled, operation)] == [418, 401]
+def test_the_operations_of_a_url_are_found_with_the_auth_that_they_inherit():
+    api = NinjaAPI(auth=lambda request: True, urls_namespace="operations")
+    api.post("/orders")(lambda request: None)
+    api.put("/orders", auth=None)(lambda request: None)
+    found = [each for url in api.urls[0] for each in operations_in(layers_of(url.callback))]
+    assert {each.methods[0]: authenticates(each) for each in found} == {"POST": True, "PUT": False}

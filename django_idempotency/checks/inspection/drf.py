@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from rest_framework.permissions import AND, OR, AllowAny, BasePermission, OperandHolder
+from rest_framework.permissions import AllowAny, BasePermission
 from rest_framework.views import APIView
 
 from ...conf import current
@@ -15,6 +15,7 @@ from ...drf.mixin import IdempotencyMixin
 from ...drf.policies import Mark, find_called, find_marks, mark_of
 from ...http.layers import dotted_path, layers_of, own_attribute
 from ...http.validation import find_access_decorator, find_inherited, mentions
+from ...internals.rest_framework import evaluate_permission
 from . import plain
 from .plain import Protection, ViewInUse, find_handlers, find_named_models, has_unknown_decorator, reached_classes
 
@@ -154,15 +155,11 @@ def _why_anonymous(view: ViewInUse) -> str | None:
 def _admits_all(view: ViewInUse) -> bool:
     permissions = _read_attribute(view, "permission_classes")
     are_known = isinstance(permissions, list | tuple) and not overrides(view.cls, "get_permissions")
-    return are_known and all(map(_admits_anonymous, permissions))
+    return are_known and all(evaluate_permission(each, _admits_anonymous) for each in permissions)
 
 
 def _admits_anonymous(permission: Any) -> bool:
     """Return ``True`` if a permission is known to let anybody call an unsafe method, ``False`` otherwise."""
-    if isinstance(permission, OperandHolder):
-        operator: Any = permission.operator_class
-        admitted = [_admits_anonymous(each) for each in (permission.op1_class, permission.op2_class)]
-        return any(admitted) if operator is OR else operator is AND and all(admitted)
     decides = getattr(permission, "has_permission", None)
     return decides is AllowAny.has_permission or decides is BasePermission.has_permission
 

@@ -7,7 +7,7 @@ from ninja.operation import Operation
 
 from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ...http.layers import dotted_path, layers_of, own_attribute
-from ...ninja.operations import find_operations
+from ...internals.ninja import authenticates, operations_in
 from .plain import Protection, ViewInUse, find_transactions, has_unknown_decorator
 
 
@@ -21,17 +21,17 @@ def find_protections(view: ViewInUse) -> list[Protection]:
                 (policy.endpoint or name, method) for method in operation.methods if method in (policy.methods or ())
             ),
             identity=id(policy),
-            skips_decorator=not operation.auth_callbacks and has_unknown_decorator(operation.view_func),
+            skips_decorator=not authenticates(operation) and has_unknown_decorator(operation.view_func),
             meant_for=UNSAFE_METHODS.intersection(operation.methods),
         )
-        for operation in find_operations(view.callback)
+        for operation in operations_in(layers_of(view.callback))
         if (policy := _find_policy(operation)) is not None
     ]
 
 
 def find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
     """Return for each protected operation the databases on which ``decorate_view`` puts ``atomic()`` around it."""
-    protected = filter(_find_policy, find_operations(view.callback))
+    protected = filter(_find_policy, operations_in(layers_of(view.callback)))
     return {dotted_path(each.view_func): find_transactions([*layers_of(each.run)], [each.run]) for each in protected}
 
 
@@ -41,7 +41,7 @@ def find_handlers(view: ViewInUse) -> dict[str, str]:
         return {"GET": openapi.__name__}  # its pages with the documentation
     return {
         method: dotted_path(operation.view_func)
-        for operation in find_operations(view.callback)
+        for operation in operations_in(layers_of(view.callback))
         for method in operation.methods
     }
 
