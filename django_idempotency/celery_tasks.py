@@ -32,6 +32,7 @@ from .core.arguments import signature_of
 from .core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from .core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
 from .internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
+from .internals.django.db import find_blocks
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
 from .recovery import sweeping
@@ -40,7 +41,6 @@ from .schedules import SOFT_SHARE
 from .storage import store_for
 from .storage.connecting import closed_again, drop_if_broken
 from .storage.schema import advise_if_missing
-from .storage.transactions import find_blocks
 
 if TYPE_CHECKING:
     from typing_extensions import Self

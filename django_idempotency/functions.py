@@ -37,11 +37,13 @@ from .core.scope import build_scope, endpoint_name, names_nobody
 from .core.states import IdempotencyMode, RecordedResponse
 from .core.values import as_stored
 from .failpoints import hit_failpoint
+from .internals.django import db
+from .internals.django.db import within_test_case
 from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
 from .storage.connecting import drop_lost_sessions
-from .storage.transactions import require_commit, within_test_case
+from .storage.transactions import require_commit
 
 __all__ = ["once"]
 
@@ -255,20 +257,19 @@ def _register(name: str, function: Any) -> None:
 
 def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
     connection, transactions = connections[database_for(policy, request.scope)], RequestTransactions(joins=True)
-    depth = len(connection.atomic_blocks)
+    nesting = db.read_nesting(connection)
     try:
         answer = _act_or_replay(claim_key(request, policy, transactions), policy, act)
     except InProgress as error:
         # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
-        if depth and connection.needs_rollback:
+        if connection.in_atomic_block and connection.get_rollback():
             raise TransactionConflict from error
         raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.
         if (claim := find_current_claim()) is not None and claim.transactions is transactions:
             claim.abandon()
-        for left_open in reversed(connection.atomic_blocks[depth:]):
-            left_open.__exit__(RuntimeError, None, None)
+        db.rewind(connection, nesting)
         drop_lost_sessions()  # The function or its hooks may use another database than that of its key.
     if connection.in_atomic_block:
         # A log handler may have broken the transaction of the caller, whose COMMIT would undo everything silently.

@@ -60,7 +60,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "owner token in the seal": (Edit(SEAL, " AND k.owner_token = p_token;", ";"),),
     "second look of the claim": (Edit(CLAIM, "IF sealed_until > clock_timestamp() THEN", "IF false THEN"),),
-    "savepoint": (Edit("claims/atomic.py", "            self.savepoint.undo()", "            pass"),),
+    "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint != own and", "if False and"),),
     "principal in the scope": (
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),

@@ -11,7 +11,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from ..claims.claim import find_current_claim
 from ..core.scope import endpoint_of
-from ..storage.transactions import within_test_case
+from ..internals.django.db import within_test_case
 
 logger = logging.getLogger("django_idempotency")
 

@@ -9,11 +9,10 @@ from __future__ import annotations
 import logging
 import traceback
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
-from typing import NoReturn
+from functools import partial
+from typing import Any, NoReturn
 
 from django.db import Error as DatabaseFailure, connections
-from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import (
     BrokenTransaction,
@@ -26,44 +25,35 @@ from ..core.outcome_rules import Decision
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
+from ..internals.django import db
+from ..internals.django.db import cannot_commit
+from ..internals.django.db_savepoints import NestedSavepoint
 from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
-from ..storage.round_trips import NestedSavepoint, Savepoint, savepoint_on
-from ..storage.transactions import cannot_commit, has_lost_session, is_begun, is_busy, require_commit, restore
+from ..storage.round_trips import savepoint_on
+from ..storage.transactions import has_lost_session, is_begun, require_commit
+from .blocks import Block
 from .claim import Claim, HandlerResult, SilenceLimit, is_rolled_back
-from .transactions import Block, run_dropped_hooks
+from .hooks import has_new_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 
 
-@dataclass(frozen=True)
-class _Trouble:
-    """What the view has met on its connections. It tells whether another attempt can succeed."""
-
-    errors: bool = False
-    """Database errors other than wrong data, such as a lock that was taken."""
-
-    lost_session: bool = False
-    """The session of the database has ended while the view ran."""
-
-    closed_connection: bool = False
-    """The view has closed its connection, so a retry would fail in the same way."""
-
-    def and_on(self, connection: BaseDatabaseWrapper) -> _Trouble:
-        # Django notes such errors, to find out later whether the connection still works.
-        errors = connection.errors_occurred
-        return _Trouble(
-            self.errors or errors,
-            self.lost_session or (errors and has_lost_session(connection)),
-            self.closed_connection or connection.closed_in_transaction,
-        )
+_CAUGHT_ERROR = (
+    "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
+    "own, and catch the error around the block"
+)
 
 
 class TransactionalClaim(Claim):
     block: Block
     """The transaction of the effect and the seal."""
 
-    _trouble = _Trouble()
+    _had_errors = False
+    """Whether the view has met database errors other than wrong data, such as a lock that was taken."""
+
+    _has_closed_connection = False
+    """Whether the view has closed its connection, so that a retry would fail in the same way."""
 
     _was_broken = False
     """Whether the transaction could not commit after the view."""
@@ -71,19 +61,13 @@ class TransactionalClaim(Claim):
     _marked: frozenset[str] = frozenset()
     """The databases that would roll back without a key, as they do after an exception in the REST framework."""
 
-    _hooks_before: Mapping[str, int] = {}
-    """How many ``on_commit`` hooks were there before the view."""
-
-    savepoint: Savepoint | None = None
-    """The savepoint after the claim, if the claim is in the transaction of the effect."""
-
-    def prepare_handler(self, arrival: RequestOutcome) -> None:
-        super().prepare_handler(arrival)
-        self._hooks_before = self.transactions.count_hooks()
-        # The claim has succeeded, so earlier errors have passed. Those of a view that calls this function still count.
-        if self.outer is None:
-            for connection in self.transactions.connections:
-                connection.errors_occurred = False
+    def begin(self) -> None:
+        self._hooks_before: dict[str, int] = {}
+        for alias, block in self.transactions.blocks.items():
+            self._hooks_before[alias] = len(db.hooks_of(block.connection))
+            # The claim has succeeded, so earlier errors have passed. Those of a view that calls a function still count.
+            if self.outer is None:
+                db.set_errors(block.connection, False)
 
     def undo_writes(self) -> None:
         """Undo what the handler has written, but not the claim, and leave a transaction that can commit."""
@@ -91,9 +75,11 @@ class TransactionalClaim(Claim):
 
     def undo(self, error: BaseException | None = None) -> None:
         super().undo(error)
-        self._notice_trouble()
-        self._notice_marks()
-        self.leftovers.is_ending = True  # The cursors of the view end with its writes.
+        self._note_errors()
+        self._marked |= self.transactions.find_broken()
+        self.patches.is_ending = True  # The cursors of the view end with its writes.
+        if any(block.find_fault() for block in self.transactions.blocks.values()):
+            return  # Nothing will be sealed.
         driver = self.block.connection.connection
         try:
             self.undo_writes()
@@ -101,22 +87,21 @@ class TransactionalClaim(Claim):
             # The project gets the error of its handler. The broken transaction is rolled back at the end.
             logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
         # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
-        if self.block.connection.connection is not driver and not self._trouble.closed_connection:
-            self._trouble = replace(self._trouble, lost_session=True)
+        if self.block.connection.connection is not driver and not self._has_closed_connection:
+            self.has_lost_session = True
 
-    def _notice_trouble(self) -> None:
-        """Call this after the view, and before a rollback, which makes Django forget that there were errors."""
-        self.transactions.undo_replacements()
-        for connection in self.transactions.connections:
-            restore(connection)
-            self._trouble = self._trouble.and_on(connection)
-
-    def _notice_marks(self) -> None:
-        self._marked |= {each.alias for each in self.transactions.connections if cannot_commit(each)}
+    def _note_errors(self) -> None:
+        """Note what tells whether another attempt can succeed, before a rollback makes Django forget it."""
+        for block in self.transactions.blocks.values():
+            self._has_closed_connection |= db.was_closed(block.connection)
+            if db.had_errors(block.connection):
+                self._had_errors = True
+                self.has_lost_session |= has_lost_session(block.connection)
 
     def before_rendering(self) -> None:
-        self._notice_marks()
-        self._was_broken = cannot_commit(self.block.connection)
+        broken = self.transactions.find_broken()
+        self._marked |= broken
+        self._was_broken = self.store.alias in broken
         if self._was_broken:
             self.undo()
 
@@ -126,16 +111,16 @@ class TransactionalClaim(Claim):
         except BaseException as error:  # noqa: BLE001 - raised again
             self._fail_to_record(result, error)
         if response is None:
-            self.leftovers.close_generators(None)
+            self.close_generators(None)
             self._abandon(None)
             return
-        self.transactions.isolate_hooks()
-        if not self._confirm(lambda: self._seal_and_commit(response)):
+        hooks = self.transactions.isolate_hooks()
+        if not self._confirm(partial(self._seal_and_commit, response), hooks):
             try:
                 self._seal(response, durable=self.block.outermost)
             except BaseException as error:  # noqa: BLE001 - raised again
                 self._fail(error)
-            self._confirm(lambda: self._commit(result))
+            self._confirm(partial(self._commit, result), hooks)
         self.log_sealed(response)
         hit_failpoint("after_commit")
 
@@ -146,17 +131,18 @@ class TransactionalClaim(Claim):
         """
         hit_failpoint("before_release")
         if self.is_of_driver(error):
-            connections[self.store.alias].errors_occurred = True
+            db.set_errors(self.connection, True)
         if error is not None:
-            self._notice_trouble()
-            self._notice_marks()  # The release clears them, and a decorator may make a response of the error.
+            self._note_errors()
+            # The release clears the marks, and a decorator may make a response of the error.
+            self._marked |= self.transactions.find_broken()
         if self.release():
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
         if self._marked:
             self.transactions.undo_request(*self._marked)
         hit_failpoint("after_release")
-        if self._trouble.closed_connection and (self.is_of_driver(error) or isinstance(error, DatabaseFailure)):
+        if self._has_closed_connection and (self.is_of_driver(error) or isinstance(error, DatabaseFailure)):
             logger.error(
                 "%s: the connection was closed inside its transaction. Call connection.close() and "
                 "close_old_connections() before the protected code, and not in it.",
@@ -170,7 +156,7 @@ class TransactionalClaim(Claim):
         # As text, because a report would show the variables of the traceback, and with them the body.
         lines = "".join(traceback.format_tb(error.__traceback__))
         result.discard()
-        self.leftovers.close_generators(error)
+        self.close_generators(error)
         try:
             self._abandon(without_arguments(error))
         finally:
@@ -195,76 +181,78 @@ class TransactionalClaim(Claim):
         raise error
 
     def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
-        """Return the response to seal, or None if the rules release the key.
-
-        :raises BrokenTransaction: the transaction cannot commit what the response tells the client.
-        :raises TransactionConflict: the session of the database has ended, which has undone the writes of the view.
-        """
-        self._notice_trouble()
-        is_broken = cannot_commit(self.block.connection)  # perhaps by the rendering
-        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
-        is_broken |= result.exception is None and self.transactions.any_is_broken()
+        """Return the response to seal, or None if the rules release the key."""
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        self.require_session()  # A project may turn any error into a 400, which clients do not retry.
-        if result.status < 400:  # A refusal can be sealed without the writes of the view, which are undone below.
-            self._require_unbroken(result)
-        # A release undoes the writes, and the client must not get a success that is undone.
-        is_refusal = result.status >= 400 and not result.may_have_saved
-        if decision is Decision.SEAL and self._trouble.errors and (is_refusal or result.exception is not None):
-            logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
-            decision = Decision.RELEASE
-        if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
+        has_failed = result.status >= 400 or result.exception is not None or self._marked or self.has_lost_session
+        if (has_failed or decision is Decision.RELEASE) and not self._settle_failure(result, decision):
             return None
-        if is_broken:
-            self.undo_writes()
-        if is_broken or self._was_broken:
-            self.resets.repeat()  # They were undone with the writes.
         response = result.record()
-        self._notice_trouble()
-        self.require_session()
-        self._require_unbroken(result)  # A stream or a codec may have used another database.
-        is_reading = any(map(is_busy, self.transactions.connections))
-        if is_reading or self.transactions.has_inner_block(self.store.alias, self.savepoint):
-            logger.error(
-                "%s: an atomic() block or a query of the view is still open, perhaps in a generator that it streams.",
-                self.row.id,
-            )
-            raise BrokenTransaction
+        self._require_intact(result)  # Not earlier: a stream or a codec is code of the project too.
         hit_failpoint("before_seal")
         self.stop_renewal()
         return response
 
-    @property
-    def has_lost_session(self) -> bool:
-        return self._trouble.lost_session
+    def _settle_failure(self, result: HandlerResult, decision: Decision) -> bool:
+        """Return ``False`` to release the key. Otherwise, undo the writes that cannot commit with the seal."""
+        self._note_errors()
+        self.require_session()  # A project may turn any error into a 400, which clients do not retry.
+        broken = self.transactions.find_broken()  # perhaps by the rendering
+        if result.status < 400 and result.exception is None and (broken or self._was_broken):
+            self._refuse(min(broken, default=self.store.alias))
+        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
+        is_broken = bool(broken) if result.exception is None else self.store.alias in broken
+        # A release undoes the writes, and the client must not get a success that is undone.
+        is_refusal = result.status >= 400 and not result.may_have_saved
+        if decision is Decision.SEAL and self._had_errors and (is_refusal or result.exception is not None):
+            logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
+            decision = Decision.RELEASE
+        if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
+            return False
+        if is_broken and not any(block.find_fault() for block in self.transactions.blocks.values()):
+            self.undo_writes()
+        if self._resets and (is_broken or self._was_broken):
+            self._resets.repeat()  # They were undone with the writes.
+        return True
 
-    def _require_unbroken(self, result: HandlerResult) -> None:
-        """:raises BrokenTransaction: the view has returned, and one of its transactions can only roll back."""
-        is_undone_success = self._was_broken and result.status < 400
-        if result.exception is None and (is_undone_success or self.transactions.any_is_broken()):
-            logger.error(
-                "%s: the protected code has returned, and its transaction can only roll back. If it has caught a "
-                "database error, put that statement into an atomic() block of its own, and catch the error around the "
-                "block.",
-                self.row.id,
-            )
-            raise BrokenTransaction
+    def _require_intact(self, result: HandlerResult) -> None:
+        """Check that each transaction is the one that was opened, and can commit what the response tells the client."""
+        for alias, block in self.transactions.blocks.items():
+            is_lost = db.had_errors(block.connection) and has_lost_session(block.connection)
+            # After an exception, the response tells of no writes, and the REST framework marks other databases.
+            if is_lost or block.find_fault() or (result.exception is None and cannot_commit(block.connection)):
+                self._refuse(alias)
+
+    def _refuse(self, alias: str) -> NoReturn:
+        """Raise ``TransactionConflict`` if a session has ended, since a retry can succeed, or ``BrokenTransaction``."""
+        self._note_errors()
+        self.require_session()
+        block = self.transactions.blocks.get(alias)
+        cause = (block and block.find_fault()) or _CAUGHT_ERROR
+        error = BrokenTransaction(f"The transaction on {alias!r} is not committed: {cause}.")
+        logger.error("%s: %s", self.row.id, *error.args)
+        raise error
 
     def _has_acted(self) -> bool:
         """Return ``True`` if a release would undo something that the view has done, ``False`` otherwise."""
+        used = [block.connection for block in self.transactions.blocks.values()]
         # A task that waits for the COMMIT leaves no trace in the database.
-        if self.transactions.have_new_hooks(self._hooks_before):
+        if any(has_new_hooks(each, self._hooks_before.get(each.alias, 0)) for each in used):
             return True
         # The view may have written to another database than that of its key. One of another kind is not asked.
         vendor = self.block.connection.vendor
-        asked = [each for each in self.transactions.connections if each.vendor == vendor and not cannot_commit(each)]
+        asked = [each for each in used if each.vendor == vendor and not cannot_commit(each)]
         return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
 
     def _seal_and_commit(self, response: RecordedResponse) -> bool:
         """Seal and commit in one round trip. Return ``False`` if that is not possible, and nothing has changed."""
         # If the server refuses a COMMIT, it logs the whole message. A body that needs a codec must not be in the log.
         may_be_logged = self.policy.body_codec is None
-        if not may_be_logged or not self.transactions.all_end_with(self.block) or is_armed("after_seal"):
+        ends_all = len(self.transactions.blocks) == 1 and self.block.outermost
+        if (
+            not (may_be_logged and ends_all)
+            or isinstance(self.block.savepoint, NestedSavepoint)
+            or is_armed("after_seal")
+        ):
             return False
         retention, lease = self.policy.retention.total_seconds(), self.row.lease
         if not self.store.seal_and_commit(
@@ -273,29 +261,28 @@ class TransactionalClaim(Claim):
             return False
         # Everything is committed. If a log handler has failed since, Django must still call the on_commit hooks.
         self.block.connection.set_rollback(False)
-        self._leave_savepoint()
-        self.transactions.end()
+        self.transactions.end(self.store.alias, self.block.commit)
         return True
 
     def _commit(self, result: HandlerResult) -> bool:
         """:raises BrokenTransaction: the claim, its effect and its seal are not committed."""
         # Check this before other databases commit, and before a broken savepoint is rolled back with the seal in it.
         require_commit(self.block.connection)
-        self._leave_savepoint()
+        self.block.release_savepoints()
         # A wrapper of the last statements may have broken this transaction, or another one.
         require_commit(self.block.connection, is_next=False)
-        self._require_unbroken(result)
+        if result.exception is None and (broken := self.transactions.find_broken()):
+            require_commit(connections[min(broken)])
         self.transactions.commit(last=self.store.alias)
         return True
 
-    def _confirm(self, commit: Callable[[], bool]) -> bool:
+    def _confirm(self, commit: Callable[[], bool], hooks: Mapping[str, list[Any]]) -> bool:
         """Return what ``commit`` returns. After an error, look up whether it has committed."""
-        hooks = self.block.connection.run_on_commit
         try:
             return commit()
         except BaseException as error:
             # Roll back first: the look-up and the next request need a clean connection.
-            self.roll_back()
+            self.transactions.roll_back()
             if not isinstance(error, Exception):
                 logger.warning("%s was interrupted at its COMMIT. A retry finds out its outcome.", self.row.id)
                 raise
@@ -306,7 +293,7 @@ class TransactionalClaim(Claim):
                 raise
             if record is not None and record.state is State.SEALED:
                 logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
-                run_dropped_hooks(hooks)
+                run_dropped_hooks(hooks.get(self.store.alias, []))
                 return True
             if not is_rolled_back(error):
                 if record is not None:
@@ -317,21 +304,11 @@ class TransactionalClaim(Claim):
             self._abandon(error)
             raise  # the error of a deferred constraint or trigger of the project
 
-    def roll_back(self) -> None:
-        self._leave_savepoint(rolling_back=True)
-        super().roll_back()
-
-    def _leave_savepoint(self, *, rolling_back: bool = False) -> None:
-        if self.savepoint is not None:
-            self.savepoint.leave(rolling_back=rolling_back)
-
 
 class AtomicClaim(TransactionalClaim):
     def try_claim(self) -> ClaimAnswer:
-        self.block = self.transactions.open_block(self.store.alias)
-        self.transactions.refuse_outer_blocks()
-        self.transactions.mark_beginnings()
-        first, savepoint = self.transactions.keep_front(self.store.alias), savepoint_on(self.block.connection)
+        self.block = self.transactions.open_block(self.connection)
+        first, savepoint = self.transactions.prepare_claim(self.block), savepoint_on(self.connection)
         if self.block.outermost:
             of_lease = SilenceLimit(self.row.lease, "its lease (lease=... or IDEMPOTENCY['LEASE'])")
             self.silence_limit = of_lease if self.row.silence is None else SilenceLimit(self.row.silence)
@@ -339,26 +316,26 @@ class AtomicClaim(TransactionalClaim):
             self.row, watch_transaction=self.block.outermost, first=first, then=savepoint.statement
         )
         if answer.verdict is Verdict.CLAIMED:
-            self.savepoint = savepoint
-            savepoint.enter()
+            self.block.savepoint = savepoint
+            self.block.move(savepoint.enter)
         return answer
 
     def take_over(self, record: Record) -> bool:
         if not super().take_over(record):
             return False
         # The savepoint that was sent with the claim is older than the take-over, and would undo it.
-        self.savepoint = NestedSavepoint(connections[self.store.alias])
-        self.savepoint.enter()
+        self.block.savepoint = NestedSavepoint(self.connection)
+        self.block.move(self.block.savepoint.enter)
         return True
 
     def undo_writes(self) -> None:
-        if self.savepoint is not None:
-            self.savepoint.undo()
+        if self.block.savepoint is not None:
+            self.block.move(self.block.savepoint.undo)
         # Last, because another database may have gone away. What was written here must be undone all the same.
         self.transactions.begin_others_again(self.store.alias)
 
     def release(self) -> bool:
-        self.roll_back()
+        self.transactions.roll_back()
         return True
 
     def _may_be_taken_over(self, error: BaseException) -> bool:

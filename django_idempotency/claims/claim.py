@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+import os
+import sys
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from typing import Any
 from uuid import UUID
@@ -13,7 +16,6 @@ from uuid import UUID
 from django.db import Error as DatabaseFailure, IntegrityError, connections
 from django.db.models.functions import Now
 
-from ..core.contexts import contextmanager
 from ..core.errors import (
     BrokenTransaction,
     IdempotencyError,
@@ -27,11 +29,16 @@ from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
 from ..failpoints import hit_failpoint
+from ..internals.asgiref import shield_coroutines
+from ..internals.django import db
+from ..internals.django.db import within_test_case
+from ..internals.django.db_patches import Patches
+from ..internals.generators import close_generators
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..signals import report
 from ..storage import Store
-from ..storage.connecting import repeat_if_broken
+from ..storage.connecting import connect_outside_transaction, repeat_if_broken
 from ..storage.errors import (
     find_first_failure,
     is_cut_short,
@@ -42,16 +49,15 @@ from ..storage.errors import (
     sqlstate,
     transient_cause,
 )
-from ..storage.leftovers import Leftovers
 from ..storage.resets import Resets
-from ..storage.transactions import within_test_case
-from .event_loops import shield_coroutines
+from ..storage.transactions import is_busy
+from .blocks import Block
 from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
 
 
-@dataclass(frozen=True)
+@dataclass
 class HandlerResult:
     """The result of a view or a function.
 
@@ -72,7 +78,7 @@ class HandlerResult:
     may_have_saved: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass
 class Reporter:
     """Reports the outcomes of a keyed request after its transactions, because a receiver may query the database."""
 
@@ -93,7 +99,7 @@ class Reporter:
         report(outcome, self.endpoint, record_id=self.record_id, using=self.using)
 
 
-@dataclass(frozen=True)
+@dataclass
 class SilenceLimit:
     """How long a transaction may go without a statement, and the option that says so."""
 
@@ -113,6 +119,11 @@ class Claim:
     is_over = False
     """Whether its transactions have ended."""
 
+    has_lost_session = False
+    """Whether the session has ended while the view ran. The view may send 400 then, which clients do not retry."""
+
+    _resets: Resets | None = None
+
     silence_limit: SilenceLimit | None = None
     """None unless this claim has asked the database to watch over a transaction."""
 
@@ -125,6 +136,7 @@ class Claim:
         reporter: Reporter | None = None,
     ) -> None:
         self.store = store
+        self.connection = connections[store.alias]
         self.row = row
         self.policy = policy
         self.transactions = transactions
@@ -135,8 +147,8 @@ class Claim:
         self._arrival: RequestOutcome | None = None
         self.outer: Claim | None = None
         """The claim of the view or the function that has called this one."""
-        self.leftovers = Leftovers()
-        self.resets = Resets()
+        self.patches = Patches()
+        self._handled_by_caller = sys.exc_info()[1]
 
     # Each mode defines these.
 
@@ -159,11 +171,7 @@ class Claim:
     def undo(self, error: BaseException | None = None) -> None:
         """Undo what a handler that raised an exception has written, so that the exception handler can use the
         transaction."""
-        self.leftovers.close_generators(error)
-
-    def keep_resets(self) -> None:
-        """Call this after the handler, if more code of the project runs before ``finish``."""
-        self.resets.watch(self.transactions.connections)
+        self.close_generators(error)
 
     def before_rendering(self) -> None:
         """Repair a broken transaction, because rendering the response may query the database."""
@@ -178,9 +186,6 @@ class Claim:
         """Roll back and release the key. Return ``False`` if this claim does not own it any more."""
         raise NotImplementedError
 
-    def roll_back(self) -> None:
-        self.transactions.roll_back()
-
     def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
         """Return ``True`` if, after ``error``, a record with another owner means a take-over, ``False`` otherwise."""
         return True
@@ -193,13 +198,32 @@ class Claim:
 
     # All modes share these.
 
+    def guard_connections(self) -> None:
+        """Call this before the claim: some engines connect anew when a statement finds that its session has ended."""
+        for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
+            self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
+
+    def keep_resets(self) -> None:
+        """Call this after the handler, if more code of the project runs before ``finish``."""
+        self._resets = self._resets or Resets()
+        self._resets.watch(block.connection for block in self.transactions.blocks.values())
+
+    def close_generators(self, error: BaseException | None, of_phase: Block | None = None) -> None:
+        """Close the generators of the code that has raised ``error``, if one of them is in a block or a query."""
+
+        def is_open() -> bool:
+            if blocks := [of_phase] if of_phase else [*self.transactions.blocks.values()]:
+                return any(block.has_inner() for block in blocks)
+            return bool(db.find_blocks(self.connection)) or is_busy(self.connection)
+
+        close_generators(error, self._handled_by_caller, is_open)
+
     def prepare_handler(self, arrival: RequestOutcome) -> None:
         """Prepare what the handler needs, after the key is claimed. An operation that it calls finds this claim."""
         self.outer = find_current_claim()
         current_claim.set(self)
         shield_coroutines()
         self.begin()
-        self.leftovers.watch({connections[self.store.alias], *self.transactions.connections})
         self._arrival = arrival
 
     def is_within(self, owner_token: UUID | None) -> bool:
@@ -215,9 +239,9 @@ class Claim:
                 # The claim may be committed without an answer. Its key would stay taken until the lease ends.
                 self.release()
             else:
-                self.roll_back()
+                self.transactions.roll_back()
         finally:
-            self.leftovers.stop_watching(has_failed=True)
+            self.patches.remove(has_failed=True)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Seal the response or release the key, and commit.
@@ -225,8 +249,7 @@ class Claim:
         :returns: the response that an operation has sealed. Send it instead of that of the view.
         :raises IdempotencyError: the response of the view must not be sent. Send this error instead.
         """
-        with self._ending():
-            return self._finish(result)
+        return self._end(partial(self._finish, result))
 
     def abandon(self, error: BaseException | None = None) -> None:
         """Roll back, and release the key unless an operation has begun under it.
@@ -236,14 +259,8 @@ class Claim:
         """
         if isinstance(error, IdempotencyError):
             error.record_id = self.row.id
-        self.leftovers.close_generators(error)
-        with self._ending():
-            self._abandon(error)
-
-    @property
-    def has_lost_session(self) -> bool:
-        """Whether the session of the database has ended while the view ran."""
-        raise NotImplementedError
+        self.close_generators(error)
+        self._end(partial(self._abandon, error))
 
     def require_session(self, error: BaseException | None = None) -> None:
         """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
@@ -291,20 +308,20 @@ class Claim:
         if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):
             self.require_session(error)
 
-    @contextmanager
-    def _ending(self) -> Iterator[None]:
-        """End the transactions inside this block. The outcomes of the request are reported after it.
+    def _end(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
+        """End the transactions by ``how``, and then report the outcomes of the request.
 
         The claim is still the current one, because code of the project runs here: streams that the response has, and
         hooks of ``on_commit``. A router sends their queries to the same database as those of the view.
         """
         raised = None
         try:
-            self.leftovers.is_ending = True
-            self.resets.stop_watching()
-            yield
+            self.patches.is_ending = True
+            if self._resets:
+                self._resets.stop_watching()
+            return how()
         except BaseException as error:
-            self.roll_back()  # A time limit may have interrupted this.
+            self.transactions.roll_back()  # A time limit may have interrupted this.
             raised = outcome_of(error)
             if isinstance(error, SilentTooLong) and self.outer is None and self._is_worth_a_retry():
                 raise self._address(TransactionConflict()) from error
@@ -314,9 +331,9 @@ class Claim:
         finally:
             self.is_over = True
             current_claim.set(self.outer)
-            self.leftovers.stop_watching(has_failed=bool(self.ended or raised))
-            if self.ended or raised:
-                self.resets.repeat()
+            self.patches.remove(has_failed=bool(self.ended or raised))
+            if self._resets and (self.ended or raised):
+                self._resets.repeat()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
                 if outcome := self.ended or raised:
@@ -353,8 +370,7 @@ class Claim:
     def _seal(self, response: RecordedResponse, *, durable: bool) -> None:
         sealing = self._try_seal(response, durable)
         if sealing is Sealing.NO_PARTITION:
-            has_caller = self.transactions.have_caller()
-            coverage.make_in_emergency(self.store.alias, self.policy.retention, has_caller=has_caller)
+            coverage.make_in_emergency(self.store.alias, self.policy.retention, has_caller=self.transactions.has_caller)
             sealing = self._try_seal(response, durable)
         if sealing is Sealing.LOST:
             logger.warning(

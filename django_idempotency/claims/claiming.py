@@ -52,7 +52,7 @@ CLAIMS: dict[IdempotencyMode, type[AtomicClaim | LeasedClaim | PhasedClaim]] = {
 }
 
 
-@dataclass(frozen=True)
+@dataclass
 class KeyedRequest:
     """A request with its key.
 
@@ -79,7 +79,7 @@ class KeyedRequest:
         return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
 
 
-@dataclass(frozen=True)
+@dataclass
 class Replay:
     """The recorded response to send. The handler must not run."""
 
@@ -96,8 +96,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
     attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
-        attempt.leftovers.forbid_connecting({connections[alias], *transactions.connections})
-        transactions.refuse_inner_blocks()
+        attempt.guard_connections()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request)
@@ -120,7 +119,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         raise
     if replay is None:
         return attempt
-    attempt.leftovers.stop_watching(has_failed=False)
+    attempt.patches.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
@@ -153,16 +152,15 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
     store, retention = attempt.store, attempt.policy.retention
     if not store.partitioned:
         return None
-    was_used = any(map(is_used, attempt.transactions.connections))
-    if connections[store.alias].in_atomic_block:
+    was_used = any(is_used(block.connection) for block in attempt.transactions.blocks.values())
+    if attempt.connection.in_atomic_block:
         # A function may join this transaction. It must remain usable after an error, such as that of a missing table.
-        attempt.transactions.open_block(store.alias)
+        attempt.transactions.open_block(attempt.connection)
     if coverage.is_covered(store.alias, retention):
         return None
-    has_caller = attempt.transactions.have_caller()
     attempt.transactions.roll_back_to_go_on()
     try:
-        coverage.make_in_emergency(store.alias, retention, has_caller=has_caller)
+        coverage.make_in_emergency(store.alias, retention, has_caller=attempt.transactions.has_caller)
     except StoreUnavailable:
         if replay := _find_replay(attempt, request):
             return replay
@@ -218,8 +216,11 @@ def database_for(policy: ResolvedPolicy, scope: str) -> str:
     :raises ImproperlyConfigured: the setting DATABASES does not list it, so no sweeper would look there.
     """
     using = policy.using
-    with outage_reported():  # The project may look up the database of a tenant.
+    try:  # The project may look up the database of a tenant.
         alias = using(scope) if callable(using) else using or router.db_for_write(IdempotencyKey)
+    except DatabaseFailure as error:
+        refuse_outage(error)
+        raise
     if alias not in current().DATABASES:
         raise ImproperlyConfigured(
             f"The keys of {endpoint_of(scope)} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list: "
@@ -233,7 +234,7 @@ def _decide_arrival(request: KeyedRequest, policy: ResolvedPolicy, taken_over: R
     if request.counted_as is not None:
         return request.counted_as
     has_begun = taken_over is not None and taken_over.progress is not None
-    if request.present_age > policy.retention.total_seconds() and not has_begun:
+    if request.age is not None and request.present_age > policy.retention.total_seconds() and not has_begun:
         return RequestOutcome.LATE  # The record of an earlier attempt may be gone.
     return RequestOutcome.NEW if taken_over is None else RequestOutcome.TAKEOVER
 

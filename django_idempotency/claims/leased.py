@@ -13,12 +13,13 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
+from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.transactions import has_lost_session
 from . import renewal
 from .atomic import TransactionalClaim
+from .blocks import refuse_outer_block
 from .claim import Claim, SilenceLimit
-from .transactions import refuse_outer_block
 
 logger = logging.getLogger("django_idempotency")
 
@@ -36,15 +37,15 @@ class CommittedClaim(Claim):
         return self.store.claim_committed(self.row)
 
     def _end_transactions(self) -> None:
-        self.transactions.refuse_outer_blocks()
-        if self.transactions.any_is_broken():
+        if self.transactions.find_broken():
             self._refuse_broken_front()
         self.transactions.commit()
-        refuse_outer_block(connections[self.store.alias])
+        refuse_outer_block(self.connection)
 
     def _refuse_broken_front(self) -> NoReturn:
         """Fail the request: writes in front of the view, such as the use of a one-time code, cannot commit."""
-        if any(each.closed_in_transaction or has_lost_session(each) for each in self.transactions.connections):
+        used = [block.connection for block in self.transactions.blocks.values()]
+        if any(db.was_closed(each) or has_lost_session(each) for each in used):
             raise StoreUnavailable("the connection was lost")
         logger.error(
             "%s: the transaction in front of the view can only roll back. If code there has caught a database error, "
@@ -79,7 +80,7 @@ class CommittedClaim(Claim):
 
     def release(self) -> bool:
         self.stop_renewal()
-        self.roll_back()
+        self.transactions.roll_back()
         row = self.row
         try:
             return repeat_if_broken(connections[self.store.alias], lambda: self.store.release(row.id, row.owner_token))
@@ -107,7 +108,7 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
     def _claim_and_begin(self) -> ClaimAnswer | None:
         """Claim, and begin the transaction of the effect. Return None if the isolation level does not allow that."""
         # Begin no other transaction yet: the claim may wait for a duplicate, and others could hold locks meanwhile.
-        self.block = self.transactions.open_block(self.store.alias)
+        self.block = self.transactions.open_block(self.connection)
         self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
         answer = self.store.claim_and_begin(self.row, silence=self.silence_limit.seconds)
         if answer.verdict is Verdict.CLAIMED:
@@ -119,21 +120,24 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
     def begin(self) -> None:
         self.start_renewal(self._session)
         if self._session is not None:
-            self.transactions.reopen(self.store.alias)
+            self.transactions.reopen()
         else:
             self._reopen()
+        super().begin()
 
     def _is_committed(self) -> bool:
         return self._session is not None or super()._is_committed()
 
     def _reopen(self) -> None:
-        self.transactions.open(self.store.alias)
-        self.block = self.transactions.open_block(self.store.alias)
+        try:
+            self.transactions.open()
+        finally:  # Even if another database has gone away, an exception handler must not write in autocommit.
+            self.block = self.transactions.open_block(self.connection)
         if self.block.outermost:
             # Before reopen(), where the project may send statements, so that this one is sent together with BEGIN.
             self.watch_transaction()
-        self.transactions.reopen(self.store.alias)
+        self.transactions.reopen()
 
     def undo_writes(self) -> None:
-        self.roll_back()
+        self.transactions.roll_back()
         self._reopen()

@@ -27,6 +27,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
 from ..core.wording import visible
 from ..failpoints import hit_failpoint
+from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import error_class, may_follow_silence
 from ..storage.transactions import has_lost_session
@@ -50,9 +51,6 @@ class PhasedClaim(CommittedClaim):
 
     unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
-
-    has_lost_session = False
-    """Whether the session has ended while the view ran. The view may send 400 then, which clients do not retry."""
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
@@ -182,7 +180,7 @@ class PhasedClaim(CommittedClaim):
 
     def _release_or_hold(self, error: BaseException | None) -> None:
         connection = connections[self.store.alias]
-        self.has_lost_session |= connection.errors_occurred and has_lost_session(connection)
+        self.has_lost_session |= db.had_errors(connection) and has_lost_session(connection)
         # At the end of an atomic() block, Django replaces a lost connection, and forgets its errors.
         self.has_lost_session |= getattr(self._driver, "broken", False)
         hit_failpoint("before_release")

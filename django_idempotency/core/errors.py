@@ -208,6 +208,10 @@ class BrokenTransaction(IdempotencyError):
     title = "The request failed and left nothing behind"
     detail = "The server met an error inside its database transaction. Nothing was kept."
 
+    def __str__(self) -> str:
+        """With the cause, which no client gets."""
+        return ". ".join(map(str, (self.title, *self.args)))
+
 
 def is_failure(error: BaseException | None) -> bool:
     """Return ``True`` for a refusal that a retry may get past, and for a lost transaction, ``False`` otherwise."""

@@ -16,8 +16,9 @@ from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
+from ..claims.hooks import report_after_commits
 from ..claims.phased import PhasedClaim
-from ..claims.transactions import RequestTransactions, report_after_commits
+from ..claims.transactions import RequestTransactions
 from ..core.errors import (
     IdempotencyError,
     ResponseNotStored,

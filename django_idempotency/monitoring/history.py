@@ -21,12 +21,12 @@ from django.db.models.functions import Left, StrIndex, Substr
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
+from ..internals.django.db import takes_several
 from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
 from ..storage.ages import claims_in_flight, span
 from ..storage.base import as_kept
 from ..storage.dialects import DIALECTS, Now
-from ..storage.round_trips import takes_several
 
 KEPT_FOR = timedelta(days=14)
 """The longest range of the dashboard. Prometheus keeps metrics for longer."""

@@ -16,9 +16,10 @@ from typing import Any
 
 from django.db import connections, transaction
 
+from ..claims.blocks import Block
 from ..claims.claim import is_rolled_back
+from ..claims.hooks import isolate_hooks, run_dropped_hooks
 from ..claims.phased import LostConnection, PhasedClaim, UnansweredCall, UnconfirmedCommit
-from ..claims.transactions import isolate_hooks, run_dropped_hooks
 from ..core.contexts import contextmanager
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable
@@ -30,15 +31,10 @@ from ..core.progress import RESULT_NOT_STORABLE, Progress, Step, StepKind
 from ..core.states import Record, State
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
+from ..internals.django import db
+from ..internals.django.db import within_test_case
 from ..storage.errors import is_out_of_reach
-from ..storage.transactions import (
-    commits_by_hand,
-    mark_beginning,
-    not_left_open,
-    require_commit,
-    restore,
-    within_test_case,
-)
+from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit
 from .answers import (
     Answer,
     CallInTransaction,
@@ -109,11 +105,13 @@ class Op:
         return step
 
     def _run_in_transaction(self, fn: Callable[[], Any]) -> Any:
-        connection = connections[self._claim.store.alias]
-        try:
-            return fn()
-        finally:
-            restore(connection)
+        result = fn()
+        self._require_intact()  # On another connection, the record of the step would commit without its effect.
+        return result
+
+    def _require_intact(self) -> None:
+        if fault := self._block.find_fault():
+            raise MisusedOperation(f"The transaction of a phase is not committed: {fault}.")
 
     def call(self, name: str, fn: Callable[[str], Any]) -> Any:
         """Send a request to another system, outside any transaction.
@@ -317,24 +315,30 @@ class Op:
         hooks: list[Any] = []
         driver, has_closed_it = connection.connection, False
         try:
-            with not_left_open(connection), transaction.atomic(using=self._claim.store.alias, durable=True):
+            atomic = transaction.atomic(using=connection.alias, durable=True)
+            with not_left_open(connection):
+                atomic.__enter__()
+            block = self._block = Block(connection, atomic)
+            try:
                 mark_beginning(connection)
                 if self._durable:
                     self._claim.watch_transaction()
-                self._claim.transactions.on_reopen()
-                depth = len(connection.atomic_blocks)
-                try:
-                    yield
-                    _refuse_inner_blocks(what, connection.atomic_blocks[depth:])
-                except BaseException as error:
-                    self._claim.leftovers.close_generators(error, own_blocks=1)
-                    has_closed_it = connection.closed_in_transaction  # The step would do so in each retry.
-                    raise
+                if self._claim.transactions.on_reopen is not None:
+                    self._claim.transactions.on_reopen()
+                yield
+                self._require_intact()  # A codec is code of the project too.
                 if self._durable:
-                    isolate_hooks(connection)
-                    hooks = connection.run_on_commit
+                    hooks = isolate_hooks(connection)
                 self._claim.unconfirmed = UnconfirmedCommit(what)
                 require_commit(connection)
+            except BaseException as error:
+                try:
+                    self._claim.close_generators(error, block)
+                    has_closed_it = db.was_closed(connection) or bool(block.find_fault())  # as in each retry
+                finally:
+                    block.roll_back()
+                raise
+            block.commit()
         except Exception as error:
             if not self._is_committed(error, is_recorded):
                 self._claim.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
@@ -372,12 +376,6 @@ def _check_headers(headers: object) -> None:
             raise MisusedOperation(f"op.finish(headers=...): {name!r} or its value cannot be sent.")
         if not may_be_replayed(name):
             raise MisusedOperation(f"op.finish(headers=...): {name!r} belongs to one response and cannot be replayed.")
-
-
-def _refuse_inner_blocks(what: str, blocks: list[Any]) -> None:
-    """Django counts blocks, so it would end an inner one instead of that of the step, and commit nothing."""
-    if blocks:
-        raise MisusedOperation(f"{what} has left an atomic() block open, perhaps in a generator. Read it to its end.")
 
 
 def _refuse_transactions(name: str) -> None:

@@ -14,15 +14,16 @@ from uuid import uuid4
 
 from django.db import connections, transaction
 
-from ..claims.event_loops import shield_coroutines
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.documents import as_document
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
+from ..internals.asgiref import shield_coroutines
+from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
-from ..storage.transactions import mark_beginning, require_commit, within_test_case
+from ..storage.transactions import mark_beginning, require_commit
 from .sweeping import SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
 
 logger = logging.getLogger("django_idempotency")

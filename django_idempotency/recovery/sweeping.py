@@ -22,9 +22,10 @@ from django.db import Error as DatabaseFailure, connections
 from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
+from ..claims.blocks import refuse_outer_block
 from ..claims.claim import current_claim
 from ..claims.phased import PhasedClaim, describe
-from ..claims.transactions import RequestTransactions, refuse_outer_block
+from ..claims.transactions import RequestTransactions
 from ..conf import current
 from ..core.documents import NotStorable
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
@@ -36,6 +37,8 @@ from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
+from ..internals.django import db
+from ..internals.django.db import within_test_case
 from ..monitoring import history
 from ..operations.answers import MisusedOperation, ResultNotStorable
 from ..operations.run import run
@@ -45,7 +48,7 @@ from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import drop_if_broken, repeat_if_broken
 from ..storage.errors import error_class
-from ..storage.transactions import not_left_open, time_limit, within_test_case
+from ..storage.transactions import not_left_open, time_limit
 from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")
@@ -139,7 +142,7 @@ def _reset_connections() -> None:
     for connection in connections.all(initialized_only=True):
         if hasattr(connection, "set_schema_to_public"):  # django-tenants
             connection.set_schema_to_public()
-        if connection.errors_occurred:
+        if db.had_errors(connection):
             drop_if_broken(connection)
 
 
@@ -264,13 +267,13 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
             f"the body_codec of {endpoint_of(record.scope)} is not found in ROOT_URLCONF; set it on the operation"
         )
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
-    claim.leftovers.watch([connections[claim.store.alias]])
+    claim.guard_connections()
     try:
         claim.start_renewal()
         run(claim, definition, compensating=_settle_open_call(claim, record, definition, record.progress))
     finally:
         claim.stop_renewal()
-        claim.leftovers.stop_watching(has_failed=claim.sealed is None)
+        claim.patches.remove(has_failed=claim.sealed is None)
         current_claim.reset(outer)
     return SweepOutcome.FINISHED
 

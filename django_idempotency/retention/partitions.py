@@ -11,6 +11,7 @@ from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..internals.django import db
 from .intervals import Interval, reach_of
 from .rules import Attachment, Partition
 
@@ -149,7 +150,7 @@ _FIRST, _LAST = (datetime(year, 7, 1, tzinfo=timezone.utc).timestamp() for year 
 def wait_for_turn(connection: BaseDatabaseWrapper) -> None:
     """Let no other process create partitions until the open transaction ends."""
     with connection.cursor() as cursor:
-        if not connection.savepoint_ids:
+        if not db.read_nesting(connection).savepoints:
             # A stricter isolation level would hide the partitions that another process created while this one waited.
             cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             cursor.execute(LIMIT_SILENCE)

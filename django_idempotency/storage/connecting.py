@@ -16,6 +16,7 @@ from django.db.transaction import TransactionManagementError
 from ..core.contexts import contextmanager
 from ..core.errors import TransactionConflict
 from ..core.processes import per_process
+from ..internals.django import db
 from .errors import has_no_room, keeps_session
 from .transactions import has_lost_session
 
@@ -26,7 +27,7 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
     """Close a broken connection, so that the next statement opens a new one. Inside a transaction, do nothing."""
     if connection.in_atomic_block:
         return
-    if connection.vendor == "mysql" and connection.errors_occurred:
+    if connection.vendor == "mysql" and db.had_errors(connection):
         # If Django tested it, PyMySQL 1.1 would connect anew, with the server's isolation level. Autocommit could be
         # off then, so that the writes of later requests would not be committed.
         connection.close()
@@ -40,7 +41,7 @@ def drop_lost_sessions() -> None:
     """
     for connection in connections.all(initialized_only=True):
         is_in_transaction = connection.in_atomic_block or not connection.autocommit
-        if connection.errors_occurred and not is_in_transaction and has_lost_session(connection):
+        if db.had_errors(connection) and not is_in_transaction and has_lost_session(connection):
             connection.close()
 
 
@@ -67,7 +68,7 @@ def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, con
     :param owner: the process of the claim. A forked one needs a connection of its own.
     :raises TransactionConflict: the session has ended, so a retry can succeed.
     """
-    is_dropped = connection.connection is None and not connection.closed_in_transaction  # by an engine, as it was dead
+    is_dropped = connection.connection is None and not db.was_closed(connection)  # by an engine, as it was dead
     if not connection.in_atomic_block or os.getpid() != owner:
         connect()
     elif is_dropped or has_lost_session(connection):

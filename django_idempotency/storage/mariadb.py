@@ -16,6 +16,7 @@ from django.db import OperationalError, connections, models, transaction
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
+from ..internals.django import db
 from ..models import IdempotencyKey
 from .dialects import DIALECTS
 from .errors import sqlstate
@@ -185,7 +186,7 @@ def _require_read_committed(connection: Any) -> None:
         cursor.execute(f"SELECT @@{variable}")
         (level,) = cursor.fetchone()
     if level != "READ-COMMITTED":
-        connection.close_at = 0
+        db.close_after_request(connection)
         logger.error(
             "The session of %r is in %s, and ATOMIC mode needs READ COMMITTED. Look for SET SESSION, or for a driver "
             "that connects anew by itself, such as PyMySQL 1.1.",

@@ -21,17 +21,11 @@ from django.utils.dateparse import parse_datetime
 from ..core.errors import without_arguments
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
+from ..internals.django.db import count_savepoints, takes_several
+from ..internals.psycopg import awaits_begin, execute_with_begin
 from .base import NEVER, as_kept, record_from, skip_unreadable
 from .errors import JUST_MOVING, sqlstate, transient_cause
-from .round_trips import (
-    awaits_begin,
-    count_savepoints,
-    execute_second,
-    execute_with_begin,
-    may_send_commit,
-    stopped_before_commit,
-    takes_several,
-)
+from .round_trips import execute_second, may_send_commit, stopped_before_commit
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"

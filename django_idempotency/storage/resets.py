@@ -14,7 +14,9 @@ from typing import Any
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .transactions import cannot_commit, send_past_wrappers
+from ..internals.django import db
+from ..internals.django.db import cannot_commit
+from .transactions import send_past_wrappers
 
 logger = logging.getLogger("django_idempotency")
 
@@ -42,11 +44,11 @@ class Resets:
         self._watched = [each for each in connections if each.vendor == "postgresql"]
         for connection in self._watched:
             # Not last: a block of execute_wrapper() that the project has opened earlier removes the last one.
-            connection.execute_wrappers.insert(0, self._note)
+            db.wrappers_of(connection).insert(0, self._note)
 
     def stop_watching(self) -> None:
         while self._watched:
-            self._watched.pop().execute_wrappers.remove(self._note)
+            db.wrappers_of(self._watched.pop()).remove(self._note)
 
     def repeat(self) -> None:
         for connection, sql in self._noted:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 from weakref import WeakSet
 
@@ -12,11 +12,11 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
 from ..core.errors import BrokenTransaction
+from ..internals.django import db
+from ..internals.django.db import cannot_commit, find_blocks
+from ..internals.psycopg import ACTIVE, IDLE, IN_TRANSACTION, UNKNOWN, status_of
 
 logger = logging.getLogger("django_idempotency")
-
-# libpq's status of a transaction: none is open, a statement runs, one is open, it is broken, the connection is gone.
-IDLE, ACTIVE, IN_TRANSACTION, IN_ERROR, UNKNOWN = range(5)
 
 
 def commits_by_hand(connection: BaseDatabaseWrapper) -> bool:
@@ -24,78 +24,37 @@ def commits_by_hand(connection: BaseDatabaseWrapper) -> bool:
     return not connection.in_atomic_block and not connection.get_autocommit()
 
 
-def within_test_case(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the innermost open block is that of Django's ``TestCase``, ``False`` otherwise."""
-    return bool(connection.atomic_blocks) and connection.atomic_blocks[-1]._from_testcase  # type: ignore[attr-defined]  # noqa: SLF001
-
-
-def find_blocks(connection: BaseDatabaseWrapper) -> list[Any]:
-    """Return the open ``atomic()`` blocks without those of Django's ``TestCase``, outermost first."""
-    return [block for block in connection.atomic_blocks if not block._from_testcase]  # type: ignore[attr-defined]  # noqa: SLF001
-
-
 def find_last_commit() -> str | None:
     """Return the alias of the open transaction that will commit last, or None. That of a ``TestCase`` never does."""
     for connection in reversed(connections.all(initialized_only=True)):  # as ATOMIC_REQUESTS nests them
-        blocks = connection.atomic_blocks
-        if blocks and find_blocks(connection) == blocks and not connection.needs_rollback:
+        if 0 < db.count_blocks(connection) == len(find_blocks(connection)) and not connection.get_rollback():
             return connection.alias
     return None
 
 
-def cannot_commit(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the open transaction can only roll back, even if the view has caught the error."""
-    if connection.needs_rollback or connection.closed_in_transaction or connection.connection is None:
-        return True
-    # The other databases undo only the statement that failed. If MariaDB undid more, ``require_whole`` notices.
-    return _status(connection) in {IN_ERROR, UNKNOWN}
-
-
 def has_lost_session(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the server has ended the session of the open transaction, ``False`` otherwise."""
-    if connection.closed_in_transaction:  # by the view itself
+    if db.was_closed(connection):  # by the view itself
         return False
-    status = _status(connection)
+    status = status_of(connection)
     if status is None:  # not PostgreSQL
         return connection.connection is not None and not connection.is_usable()
     return status == UNKNOWN
 
 
-def _status(connection: BaseDatabaseWrapper) -> int | None:
-    """Return libpq's status of the transaction, or ``None`` if the connection is not to PostgreSQL."""
-    return getattr(getattr(connection.connection, "pgconn", None), "transaction_status", None)
-
-
 def is_begun(connection: BaseDatabaseWrapper) -> bool:
     """Return ``False`` if no statement has run in the open transaction. Only PostgreSQL can tell."""
-    return _status(connection) != IDLE
+    return status_of(connection) != IDLE
 
 
 def is_busy(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if psycopg's ``copy()`` or ``stream()`` is unfinished. Another statement would wait for ever."""
-    return _status(connection) == ACTIVE
+    return status_of(connection) == ACTIVE
 
 
 def is_used(connection: BaseDatabaseWrapper) -> bool:
     """Return ``False`` if a rollback would lose nothing: no statement has run, and no ``on_commit`` hook waits."""
-    return is_begun(connection) or bool(connection.run_on_commit)
-
-
-def restore(connection: BaseDatabaseWrapper) -> None:
-    """Make Django use ``connection`` again, if code of the project has made it switch to another one.
-
-    A thread gets a new one when it starts an event loop, as the synchronous API of Playwright does. The record would
-    commit there, and the effect never.
-    """
-    other = connections[connection.alias]
-    # Not if the project has switched to another database, such as that of a tenant, on purpose.
-    if other is not connection and other.settings_dict is connection.settings_dict:
-        connections[connection.alias] = connection
-        connection.close_at = 0  # The settings may have changed too, so the next request connects anew.
-        if other.connection is not None:  # It has not seen what was written before, so an update may be lost.
-            logger.error("The connection to %r was replaced, and queries ran outside the transaction.", other.alias)
-            connection.set_rollback(True)
-            other.close()
+    return is_begun(connection) or bool(db.hooks_of(connection))
 
 
 def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> None:
@@ -104,7 +63,7 @@ def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> 
     :param is_next: it is the next statement. Only then can MariaDB be asked whether it has rolled back anything.
     :raises BrokenTransaction: the transaction is broken, or has ended already.
     """
-    status = _status(connection)
+    status = status_of(connection)
     # Only sqlite3 has ``in_transaction``.
     is_open = getattr(connection.connection, "in_transaction", True) if status is None else status != IDLE
     if is_open and connection.in_atomic_block and not cannot_commit(connection):
@@ -125,7 +84,7 @@ def check_constraints(connection: BaseDatabaseWrapper) -> None:
     :raises django.db.Error: a constraint is violated.
     """
     # Behind a pooler, a first statement would wait for a connection that the view has not needed.
-    if _status(connection) == IN_TRANSACTION:
+    if status_of(connection) == IN_TRANSACTION:
         send_past_wrappers(connection, "SET CONSTRAINTS ALL IMMEDIATE")
 
 
@@ -196,13 +155,10 @@ def mark_beginning(connection: BaseDatabaseWrapper) -> None:
 
     On MariaDB, it marks the beginning for :func:`require_whole`, unless the transaction is inside another one.
     """
-    if hasattr(connection, "search_path_set_schemas"):
-        # django-tenants may choose the schema only once for each request. Behind PgBouncer, this transaction can have
-        # another session, with the schema of another tenant.
-        connection.search_path_set_schemas = None
-    if connection.vendor == "mysql" and len(connection.atomic_blocks) == 1:
+    db.forget_schema(connection)
+    if connection.vendor == "mysql" and len(blocks := db.read_nesting(connection).blocks) == 1:
         send_past_wrappers(connection, f"SAVEPOINT {_BEGINNING}")
-        _marked.add(connection.atomic_blocks[0])
+        _marked.add(blocks[0])
 
 
 def require_whole(connection: BaseDatabaseWrapper) -> None:
@@ -213,21 +169,19 @@ def require_whole(connection: BaseDatabaseWrapper) -> None:
 
     :raises BrokenTransaction: it is another one.
     """
+    if connection.vendor != "mysql":
+        return
+    blocks, savepoints = db.read_nesting(connection)
     # Releasing the mark would release all savepoints. This is called again when they have ended.
-    if not any(connection.savepoint_ids) and any(block in _marked for block in connection.atomic_blocks[:1]):
-        with finding_savepoint(connection):
-            send_past_wrappers(connection, f"RELEASE SAVEPOINT {_BEGINNING}")
+    if not any(savepoints) and blocks and blocks[0] in _marked:
+        release_savepoint(connection, lambda: send_past_wrappers(connection, f"RELEASE SAVEPOINT {_BEGINNING}"))
         mark_beginning(connection)
 
 
-@contextmanager
-def finding_savepoint(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Release a savepoint in this block.
-
-    :raises BrokenTransaction: MariaDB does not find it, because the transaction has ended.
-    """
+def release_savepoint(connection: BaseDatabaseWrapper, release: Callable[[], None]) -> None:
+    """:raises BrokenTransaction: MariaDB does not find the savepoint, because the transaction has ended."""
     try:
-        yield
+        release()
     except OperationalError as error:
         if error.args[:1] != (_NO_SAVEPOINT,):
             raise

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
-import sys
 from itertools import product
 
 import pytest
@@ -24,7 +21,6 @@ from example_project.payments.models import Transfer
 from tests.support.asgi import Visit
 from tests.support.async_urls import HALVES, WAYS
 from tests.support.leases import states
-from tests.support.servers import url_of_tests
 
 pytestmark = [pytest.mark.urls("tests.support.async_urls"), pytest.mark.usefixtures("quick_flush", "transactional_db")]
 
@@ -68,60 +64,6 @@ def test_a_body_that_the_server_has_ended_early_is_refused():
     part = asyncio.run(Visit("/sync/", "k", (b"content-length", b"3")).stay())
     assert (part.status, b"malformed-body" in part.body, left_by("k")) == (400, True, (0, []))
     assert asyncio.run(Visit("/sync/", "k", (b"content-length", b"2")).stay()).status == 201
-
-
-SERVER = """
-import asyncio, sys, threading, django
-django.setup()
-from django.conf import settings
-from django.db.models.signals import pre_save
-from django_idempotency.claims import event_loops
-from tests.support.asgi import Visit
-
-settings.ALLOWED_HOSTS = ["testserver"]
-event_loops._GRACE = 20  # The machine may be busy.
-loop = asyncio.new_event_loop()
-request = loop.create_task(Visit(sys.argv[1], "k").stay())
-"""
-
-
-@pytest.mark.wide
-class TestServerThatStopsItsLoop:
-    """As Daphne and Granian do, before their process ends."""
-
-    def serve(self, way, *lines):
-        """Return what a process prints that begins a request, and then runs these lines."""
-        environment = {
-            "DATABASE_URL": url_of_tests(),
-            "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
-            "ROOT_URLCONF": "tests.support.async_urls",
-        }
-        command = [sys.executable, "-c", "\n".join([SERVER, *lines]), f"/{way}/"]
-        return subprocess.check_output(command, env=os.environ | environment, text=True, timeout=30)
-
-    @pytest.mark.parametrize("way", ["async", "mixed"])
-    def test_a_view_runs_to_its_end(self, way):
-        """Its thread would wait for ever, and keep its rows locked."""
-        printed = self.serve(
-            way,
-            "stops = [loop.stop]",
-            "pre_save.connect(lambda **_: stops and loop.call_soon_threadsafe(stops.pop()), weak=False)",
-            "request.add_done_callback(lambda _: print(request.result().status))",
-            "loop.run_forever()",
-        )
-        assert (printed, left_by("k")) == ("201\n", (HALVES, ["sealed"]))
-
-    def test_the_loop_stays_stopped_for_a_view_that_does_not_need_it(self):
-        printed = self.serve(
-            "sync",
-            "ending, stops = threading.Event(), [loop.stop]",
-            "threading._register_atexit(ending.set)",
-            "def stop(**_): stops and loop.call_soon_threadsafe(stops.pop()) and ending.wait()",
-            "pre_save.connect(stop)",
-            "loop.run_forever()",
-            "loop.call_soon(print, 'An abandoned task goes on.')",
-        )
-        assert (printed, left_by("k")) == ("", (HALVES, ["sealed"]))
 
 
 @pytest.mark.full

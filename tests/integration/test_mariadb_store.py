@@ -398,7 +398,7 @@ def test_a_request_without_a_key_pays_for_no_savepoint(backend):
 
     before = savepoints()
     transactions = RequestTransactions()
-    transactions.open(alias)
+    transactions.open_block(connections[alias])
     transactions.commit()
     assert savepoints() == before
 
@@ -407,7 +407,8 @@ def test_a_transaction_that_begins_again_after_the_claim_notices_a_deadlock_too(
     """MariaDB has rolled back everything, and the view goes on in a new transaction."""
     alias = backend.laboratory.session()
     transactions = RequestTransactions()
-    transactions.reopen(alias)
+    transactions.open_block(connections[alias])
+    transactions.reopen()
     try:
         connections[alias].cursor().execute("ROLLBACK")
         with pytest.raises(BrokenTransaction):

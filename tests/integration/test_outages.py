@@ -15,9 +15,9 @@ from django.core.management import call_command
 from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency.claims.atomic_requests import AtomicRequests
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
@@ -44,7 +44,7 @@ def begin(settings):
         settings.IDEMPOTENCY = {"DATABASES": ["default", alias]}
         request = KeyedRequest("auth.user:5 charge:POST", key, Content(method="POST", principal="", body=EmptyBody()))
         policy = IdempotencyPolicy(using=alias, mode=mode, max_wait=timedelta(seconds=0.1))
-        return claim_key(request, current().resolve(policy), RequestTransactions(dict(atomic_requests)))
+        return claim_key(request, current().resolve(policy), AtomicRequests(dict(atomic_requests), None))
 
     return begin
 

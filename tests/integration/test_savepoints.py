@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from contextlib import contextmanager, nullcontext, suppress
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 from django.db import Error, IntegrityError, connections, transaction
-from psycopg import ClientCursor, IsolationLevel
+from psycopg import IsolationLevel
 from psycopg.pq import TransactionStatus
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
@@ -19,10 +18,13 @@ from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.states import Verdict
+from django_idempotency.internals.django.db import cannot_commit, within_test_case
+from django_idempotency.internals.django.db_savepoints import NestedSavepoint, SentSavepoint
+from django_idempotency.internals.psycopg import awaits_begin
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.errors import transient_cause
-from django_idempotency.storage.round_trips import NestedSavepoint, SentSavepoint, awaits_begin, savepoint_on
-from django_idempotency.storage.transactions import cannot_commit, transaction_on, within_test_case
+from django_idempotency.storage.round_trips import savepoint_on
+from django_idempotency.storage.transactions import transaction_on
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
 
@@ -327,13 +329,6 @@ def test_it_travels_only_where_several_statements_can_share_a_round_trip(shared_
         assert isinstance(savepoint_on(watched), NestedSavepoint)
     assert isinstance(savepoint_on(watched), SentSavepoint)
     file.close()
-
-
-def test_it_is_nested_where_django_keeps_other_books():
-    driver = SimpleNamespace(cursor_factory=ClientCursor)
-    for book in ("run_on_commit", "savepoint_ids"):
-        connection = SimpleNamespace(vendor="postgresql", connection=driver, execute_wrappers=[], **{book: []})
-        assert isinstance(savepoint_on(connection), NestedSavepoint)
 
 
 def tells_the_database_who_asks(execute, sql, params, many, context):

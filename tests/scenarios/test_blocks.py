@@ -11,7 +11,7 @@ from django.http import StreamingHttpResponse
 
 from django_idempotency.claims import atomic
 from django_idempotency.drf import IdempotencyMixin
-from django_idempotency.storage.round_trips import NestedSavepoint
+from django_idempotency.internals.django.db_savepoints import NestedSavepoint
 from example_project.payments.models import Transfer
 
 from .site import Handling, assert_replays, effect, problem, records, rows

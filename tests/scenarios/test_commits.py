@@ -440,6 +440,6 @@ def test_a_block_of_a_base_class_inside_atomic_requests_is_refused(
     policy = IdempotencyPolicy(scope=lambda request: "partner")
     site.add(type("Pay", (IdempotencyMixin, InLedger), {"idempotency_policy": policy}).as_view())
     site.client(None).raise_request_exception = True
-    with pytest.raises(ImproperlyConfigured, match=f"block on '{alias}' began inside"):
+    with pytest.raises(ImproperlyConfigured, match=f"block on '{alias}' is open around.*a mixin"):
         site.send(user=None)
     assert (rows(), records(), connections[alias].in_atomic_block) == (0, 0, False)

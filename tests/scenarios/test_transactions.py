@@ -37,15 +37,13 @@ from rest_framework.views import APIView, exception_handler
 from django_idempotency import IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.claims import claim as claims
 from django_idempotency.claims.claim import Claim
-from django_idempotency.core.errors import BrokenTransaction, Held, InProgress, StoreUnavailable
+from django_idempotency.core.errors import Held, InProgress, StoreUnavailable
 from django_idempotency.drf import IdempotencyMixin, idempotent
-from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.transactions import restore
 from example_project.payments.models import Transfer
 from tests.support import invoices
 from tests.support.workshops import commits
@@ -145,105 +143,6 @@ class TestAtomicRequests:
         in_atomic_requests()
         site.add(way(commits_early(201), {"required": False}))
         assert (site.send(None).status_code, connection.in_atomic_block, rows()) == (201, False, 1)
-
-    @pytest.mark.wide
-    def test_also_with_a_key(self, site, in_atomic_requests, mode):
-        in_atomic_requests()
-        site.add(viewset(commits_early(201), {"mode": mode}))
-        assert (site.send().status_code, connection.in_atomic_block, rows()) == (201, False, 1)
-
-    @pytest.mark.wide
-    def test_also_if_it_opens_the_same_block_again(self, site, in_atomic_requests):
-        in_atomic_requests()
-        site.add(viewset(commits_early(201, lambda: connection.atomic_blocks[-1]), {}))
-        assert (site.send().status_code, connection.in_atomic_block, rows(), records()) == (201, False, 1, 1)
-
-    @pytest.mark.wide
-    def test_also_if_it_leaves_all_blocks_for_a_moment(self, site, in_atomic_requests):
-        def step_outside(call):
-            blocks = [*connection.atomic_blocks]
-            for block in reversed(blocks):
-                block.__exit__(None, None, None)
-            for block in blocks:
-                block.__enter__()
-            return answers()(call)
-
-        in_atomic_requests()
-        site.add(viewset(step_outside, {}, check_permissions=lambda *_: rows()))
-        with nesting_savepoints():
-            assert (site.send().status_code, connection.in_atomic_block, rows(), records()) == (201, False, 1, 1)
-
-    @pytest.mark.wide
-    @pytest.mark.parametrize("has_wrapper", [False, True])
-    def test_if_it_opens_none_atomic_mode_sends_no_success(self, site, in_atomic_requests, has_wrapper):
-        def end_once_too_often(call):
-            with transaction.atomic():
-                effect()
-            transaction.atomic().__exit__(LookupError, LookupError(), None)
-            return Reply(201)
-
-        in_atomic_requests()
-        site.add(viewset(Handling(end_once_too_often, answers()), {}, check_permissions=lambda *_: effect("PIN")))
-        with nesting_savepoints() if has_wrapper else contextlib.nullcontext():
-            assert (problem(site.send()), connection.in_atomic_block) == ("broken-transaction", False)
-        assert site.send().status_code == 201
-
-    @pytest.mark.wide
-    def test_nor_does_it_keep_the_writes_of_a_raised_refusal(self, site, in_atomic_requests):
-        def refuse(call):
-            commits_early(201, contextlib.nullcontext)(call)
-            raise api_exception(402)
-
-        in_atomic_requests()
-        site.add(viewset(refuse, {}))
-        with nesting_savepoints():
-            site.send()
-        assert (rows(), records(), connection.in_atomic_block) == (0, 0, False)
-
-    @pytest.mark.wide
-    def test_nor_the_success_of_a_view_whose_function_has_ended_its_blocks(self, site):
-        @once(key=lambda: "1", name="ends_its_blocks", mode=IdempotencyMode.ATOMIC)
-        def end_blocks():
-            for _ in range(2):
-                transaction.atomic().__exit__(None, None, None)
-
-        def handle(call):
-            effect()
-            with contextlib.suppress(BrokenTransaction):
-                end_blocks()
-            return Reply(201)
-
-        site.add(viewset(handle, {}))
-        with nesting_savepoints():
-            assert (problem(site.send()), connection.atomic_blocks) == ("broken-transaction", [])
-
-    @pytest.mark.wide
-    def test_leased_mode_lets_it_commit_and_leaves_no_block_behind(self, site, in_atomic_requests):
-        in_atomic_requests()
-        handler = Handling(commits_early(503, contextlib.nullcontext), answers())
-        site.add(viewset(handler, {"mode": IdempotencyMode.LEASED}))
-        assert (site.send().status_code, connection.atomic_blocks, rows()) == (503, [], 1)
-        assert (site.send().status_code, records()) == (201, 1)
-
-    @pytest.mark.wide
-    def test_if_it_goes_on_without_autocommit_no_write_is_lost_behind_a_success(self, site, in_atomic_requests):
-        def go_on_by_hand(call):
-            transaction.atomic().__exit__(None, None, None)
-            transaction.set_autocommit(False)
-            return answers()(call)
-
-        in_atomic_requests()
-        site.add(viewset(go_on_by_hand, {"mode": IdempotencyMode.LEASED}))
-        status = site.send().status_code
-        connection.close()
-        assert (status, rows(), records()) in {(201, 1, 1), (500, 0, 0)}
-
-    @pytest.mark.wide
-    def test_also_if_that_key_is_released(self, site, in_atomic_requests):
-        in_atomic_requests()
-        site.add(viewset(commits_early(403), {}, check_permissions=lambda view, request: effect("wrong PIN")))
-        assert (site.send().status_code, connection.in_atomic_block) == (403, False)
-        assert [each.memo for each in Transfer.objects.all()] == ["wrong PIN"]
 
     def test_a_view_that_the_project_took_out(self, site, case, in_atomic_requests, other):
         in_atomic_requests(True, "default")
@@ -642,19 +541,6 @@ class TestSeveralDatabases:
         first = site.send()
         assert_replays(site.send(), first)
         assert (rows(), handler.entered) == (2, 1)
-
-    def test_also_if_the_view_has_ended_the_block_of_the_key(self, site, in_atomic_requests, other):
-        def commit_here(call):
-            reply = self.both(201)(call)
-            transaction.atomic().__exit__(None, None, None)
-            return reply
-
-        in_atomic_requests(True, "default")
-        in_atomic_requests(True, other)
-        site.add(viewset(commit_here, {"mode": IdempotencyMode.LEASED}))
-        first = site.send()
-        assert_replays(site.send(), first)
-        assert (first.status_code, rows(), connection.in_atomic_block) == (201, 2, False)
 
     @pytest.mark.wide
     def test_one_without_savepoints_is_not_asked_for_one(self, site, in_atomic_requests, other, monkeypatch):
@@ -1157,44 +1043,6 @@ def test_if_it_does_so_after_a_lost_commit_the_client_is_not_told_that_nothing_w
     with commits("default", really=True), connection.execute_wrapper(connect_anew):
         assert problem(site.send()) == "outcome-unknown"
     assert (rows(), records()) == (1, 1)
-
-
-@pytest.mark.wide
-@pytest.mark.parametrize("where", ["ATOMIC", "LEASED", "phase", "finish"])
-def test_a_view_that_gets_another_connection_commits_or_undoes_what_it_wrote_before(site, where):
-    """Django gives one to a thread that starts an event loop, as Playwright does."""
-    afterwards = iter([Mock(side_effect=RuntimeError), Transfer.objects.exists])
-
-    def write():
-        effect()
-        del connections["default"]
-        next(afterwards, dict)()
-
-    @operation(f"transactions.another_connection.{where}")
-    def pay(op):
-        op.phase("first", write if where == "phase" else dict)
-        return op.finish(write if where == "finish" else dict)
-
-    run, mode = (write, where.lower()) if where.isupper() else (pay, "phased")
-
-    def handle(call):
-        run()
-        return Reply(201)
-
-    site.add(function(Handling(handle), {"mode": IdempotencyMode(mode)}))
-    for _ in ("it fails", "it uses the other connection"):
-        assert (site.send().status_code in (500, 503), rows()) == (True, 0)
-    first = site.send()
-    assert_replays(site.send(), first)
-    assert (first.status_code, rows(), connection.in_atomic_block) == (201, 1, False)
-    assert connection.close_at == 0, "a project may have changed the settings too"
-
-
-@pytest.mark.wide
-def test_a_connection_that_a_project_has_taken_away_from_a_tenant_is_not_put_back():
-    usual = connections["default"]
-    restore(usual.copy())
-    assert connections["default"] is usual
 
 
 @postgres_only

@@ -13,8 +13,8 @@ from django.db import connections, transaction
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimAnswer, ClaimRow, IdempotencyMode, RecordedResponse, Sealing, Verdict
+from django_idempotency.internals.django.db_savepoints import NestedSavepoint
 from django_idempotency.storage import Store, store_for
-from django_idempotency.storage.round_trips import NestedSavepoint
 
 CREATED = RecordedResponse(201, (("Content-Type", "application/json"), ("Location", "/charges/7")), b'{"id": 7}')
 BEGUN = Progress("payout", {})

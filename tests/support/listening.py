@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from django.db import connections
 
+from django_idempotency.internals.django.db import within_test_case
 from django_idempotency.signals import counted
-from django_idempotency.storage.transactions import within_test_case
 
 
 class Heard:

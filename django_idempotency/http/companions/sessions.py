@@ -24,10 +24,10 @@ from ...core.errors import (
     TransactionConflict,
     is_failure,
 )
+from ...internals.django.db import cannot_commit
 from ...internals.django.sessions import allow_expiry, prevent_saving, read_anew
 from ...storage.errors import transient_cause
 from ...storage.mariadb import give_way_to_backups
-from ...storage.transactions import cannot_commit
 
 
 class SessionKeeper:

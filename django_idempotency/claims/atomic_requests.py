@@ -1,0 +1,127 @@
+"""Use the transactions that Django opens around a view for ATOMIC_REQUESTS, on one database or on several.
+
+Django ends them after the view, and a recorded response could be rolled back after it was sent. So a claim ends them
+with its seal, and Django gets empty ones to end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+
+from django.db import Error as DatabaseFailure, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..internals.django import db
+from ..internals.django.db_savepoints import SentSavepoint
+from ..storage.transactions import (
+    check_constraints,
+    close_if_left_open,
+    is_begun,
+    is_used,
+    mark_beginning,
+    require_whole,
+)
+from .blocks import Block, explain_autocommit, refuse_outer_block
+from .hooks import let_hooks_wait
+from .transactions import RequestTransactions
+
+
+class AtomicRequests(RequestTransactions):
+    """:param of_django: the block around the view for each alias, or None if it is not the only one."""
+
+    def __init__(
+        self, of_django: Mapping[str, transaction.Atomic | None], on_reopen: Callable[[], None] | None
+    ) -> None:
+        super().__init__(on_reopen)
+        self._of_django = of_django
+
+    def open(self, but: str | None = None) -> None:
+        # Go on if a database has gone away. Otherwise, an exception handler writes to the others in autocommit.
+        with ExitStack() as stack:
+            for alias in reversed([each for each in self._of_django if each != but]):
+                stack.callback(self.open_block, connections[alias])
+
+    def open_block(self, connection: BaseDatabaseWrapper) -> Block:
+        atomic = self._of_django.get(connection.alias)
+        if atomic is None or connection.alias in self.blocks:
+            return super().open_block(connection)
+        if not self.are_left(connection):
+            refuse_outer_block(connection)
+            atomic.__enter__()
+        elif not db.began_in_autocommit(connection):
+            raise explain_autocommit(connection)
+        block = self.blocks[connection.alias] = Block(connection, atomic)
+        return block
+
+    def prepare_claim(self, block: Block | None) -> str | None:
+        """Set a savepoint in each transaction that the project has used before the claim, such as to count wrong PINs.
+
+        If the claim is rolled back, that stays. A database without savepoints, such as MongoDB, is left out.
+        """
+        statement = None
+        for alias, each in self.blocks.items():
+            connection = each.connection
+            mark_beginning(connection)
+            if alias in self._of_django and connection.features.uses_savepoints and is_used(connection):
+                each.front = SentSavepoint(connection)
+                if each is block and is_begun(connection) and db.takes_several(connection):
+                    statement = each.front.statement
+                else:
+                    each.front.send()
+                each.move(each.front.enter)
+        return statement
+
+    def begin_others_again(self, alias: str) -> None:
+        ours = self.blocks.pop(alias)
+        try:
+            self.roll_back()
+            self.open(but=alias)
+            self.prepare_claim(None)
+            if self.blocks and self.on_reopen is not None:
+                self.on_reopen()
+        finally:
+            # Another database may have gone away. A transaction that stays open would break all later requests.
+            self.blocks[alias] = ours
+
+    def commit(self, last: str | None = None) -> None:
+        earlier = [block.connection for alias, block in self.blocks.items() if alias != last and block.outermost]
+        if last is not None and earlier:
+            # The first to commit needs no check: if it fails, nothing is committed.
+            for connection in (*earlier[:-1], connections[last]):
+                check_constraints(connection)
+            for block in self.blocks.values():
+                block.release_savepoints()  # MariaDB can be asked only then whether it has rolled back anything.
+                if not db.cannot_commit(block.connection):
+                    require_whole(block.connection)
+            for connection in earlier:
+                let_hooks_wait(connection, connections[last])
+        super().commit(last)
+
+    def are_left(self, connection: BaseDatabaseWrapper) -> bool:
+        alias = connection.alias
+        return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._of_django.get(alias)]
+
+    def undo_request(self, *aliases: str) -> None:
+        for alias in aliases or self._of_django:
+            if self.are_left(connections[alias]):
+                self.blocks[alias] = Block(connections[alias], self._of_django[alias])
+        self.roll_back()
+
+    def give_back(self) -> None:
+        for alias, atomic in self._of_django.items():
+            if atomic is not None and atomic not in db.find_blocks(connections[alias]):
+                _enter_again(atomic, connections[alias])
+
+
+def _enter_again(atomic: transaction.Atomic, connection: BaseDatabaseWrapper) -> None:
+    """Open a block in place of one that has ended. The view has run, so no error may replace its response."""
+    close_if_left_open(connection)
+    for _ in range(2):  # The session may have ended meanwhile.
+        try:
+            atomic.__enter__()
+        except DatabaseFailure:
+            connection.close()
+        else:
+            return
+    db.enter_closed(connection, atomic)

@@ -1,0 +1,75 @@
+"""The hooks of ``on_commit``. Each runs once after the last COMMIT, because no retry makes up for it."""
+
+from __future__ import annotations
+
+import logging
+from asyncio import CancelledError
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..core.request_outcomes import RequestOutcome
+from ..internals.django import db
+from ..signals import report
+from ..storage.transactions import (
+    find_last_commit,
+)
+
+logger = logging.getLogger("django_idempotency")
+
+
+def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | None = None) -> None:
+    """Report after the last COMMIT, on whichever database, because a receiver could break a transaction.
+
+    :param awaited: the alias whose hook this is. A test that runs hooks without a COMMIT would repeat it for ever.
+    """
+    if (alias := find_last_commit()) and alias != awaited:
+        transaction.on_commit(partial(report_after_commits, outcome, endpoint, alias), using=alias, robust=True)
+    else:
+        report(outcome, endpoint)
+
+
+def let_hooks_wait(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> None:
+    """Run the ``on_commit`` hooks of ``connection`` after the COMMIT of ``last``, if both commit.
+
+    Hooks are code of the project. Between the seal on ``last`` and its COMMIT, they could break that transaction.
+    """
+    if hooks := [*db.hooks_of(connection)]:
+        db.hooks_of(connection).clear()
+        transaction.on_commit(partial(db.hooks_of(last).extend, hooks), using=connection.alias)
+
+
+def has_new_hooks(connection: BaseDatabaseWrapper, counted: int) -> bool:
+    """Return ``True`` if the project has added a hook after the first ``counted`` ones, ``False`` otherwise."""
+    new = db.hooks_of(connection)[counted:]
+    return any(getattr(hook, "func", None) is not report_after_commits for _, hook, _ in new)
+
+
+def isolate_hooks(connection: BaseDatabaseWrapper) -> list[Any]:
+    """Let all ``on_commit`` hooks run, even if one of them fails.
+
+    Django would drop those after it. But the client gets its recorded success, so no retry would make up for them.
+    """
+    hooks = db.hooks_of(connection)
+    hooks[:] = [(savepoints, partial(_run_hook, hook), robust) for savepoints, hook, robust in hooks]
+    return hooks
+
+
+def run_dropped_hooks(hooks: list[Any]) -> None:
+    """Run the ``on_commit`` hooks that Django has dropped, because it got no response to a COMMIT that succeeded.
+
+    :param hooks: what :func:`isolate_hooks` has returned before the COMMIT.
+    """
+    while hooks:
+        _, hook, _ = hooks.pop(0)
+        hook()
+
+
+def _run_hook(hook: Callable[[], object]) -> None:
+    try:
+        hook()
+    except (Exception, CancelledError):  # async_to_sync() raises the latter if its task is cancelled.
+        logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")

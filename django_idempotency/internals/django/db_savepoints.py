@@ -1,0 +1,72 @@
+"""Savepoints that Django knows of, so that it drops the ``on_commit`` hooks of a view together with its writes.
+
+Its public way to set one, a nested ``atomic()``, takes two round trips.
+"""
+
+from __future__ import annotations
+
+from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .db import COMMIT, ROLL_BACK
+
+
+class SentSavepoint:
+    """A savepoint that is sent with another statement: put ``statement`` behind it, then call ``enter``."""
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self._connection = connection
+        # No open savepoint may have this id, and no hook that waits may have been registered under it. Apart from that,
+        # it is nearly always the same, because the driver caches what it knows of a statement by its text.
+        self._id = f"idempotency_{len(connection.savepoint_ids)}_{len(connection.run_on_commit)}"
+        self.statement: str = connection.ops.savepoint_create_sql(self._id)
+
+    def send(self) -> None:
+        with self._connection.cursor() as cursor:
+            cursor.execute(self.statement)
+
+    def enter(self) -> None:
+        self._connection.savepoint_ids.append(self._id)
+
+    def undo(self) -> None:
+        """Roll back to the savepoint and keep it. The transaction is clean afterwards."""
+        self._connection.needs_rollback = False
+        self._connection.savepoint_rollback(self._id)
+
+    def leave(self, *, rolling_back: bool = False) -> None:  # noqa: ARG002
+        """Send nothing: the COMMIT or ROLLBACK that follows ends the savepoint in the database."""
+        if self._id in self._connection.savepoint_ids:
+            self._connection.savepoint_ids.remove(self._id)
+
+
+class NestedSavepoint:
+    """A nested ``atomic`` with the same methods. It takes a round trip of its own."""
+
+    statement: str | None = None
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self._connection = connection
+        self._atomic: transaction.Atomic | None = None
+
+    def enter(self) -> None:
+        atomic = transaction.atomic(using=self._connection.alias)
+        atomic.__enter__()
+        self._atomic = atomic  # Not earlier: to leave a block that was never entered would end the one around it.
+
+    def undo(self) -> None:
+        self.leave(rolling_back=True)
+        self.enter()
+        # If the rollback fails, Django marks the transaction. The mark must stay if a wrapper is the cause, or the
+        # writes would be sealed. After an error of the database, such as a deadlock of MariaDB, or without a
+        # connection, the key is released instead. An exception handler may then try to use the database.
+        if self._connection.errors_occurred or self._connection.closed_in_transaction:
+            self._connection.needs_rollback = False
+
+    def leave(self, *, rolling_back: bool = False) -> None:
+        # In a broken transaction, or without a connection, releasing a savepoint raises. Undoing it never does.
+        atomic, self._atomic = self._atomic, None
+        if atomic is not None:
+            atomic.__exit__(*(ROLL_BACK if rolling_back else COMMIT))
+
+
+Savepoint = SentSavepoint | NestedSavepoint

@@ -1,0 +1,46 @@
+"""The state of a connection of psycopg, and a BEGIN that needs no round trip of its own.
+
+The public ``autocommit`` cannot be set back inside a transaction, and while it is on, Django makes cursors that lock no
+rows. Where a private name is missing, BEGIN and COMMIT are left to the driver.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+# libpq's status of a transaction: none is open, a statement runs, one is open, it is broken, the connection is gone.
+IDLE, ACTIVE, IN_TRANSACTION, IN_ERROR, UNKNOWN = range(5)
+
+
+def status_of(connection: BaseDatabaseWrapper) -> int | None:
+    """Return libpq's status of the transaction, or ``None`` if the connection is not to PostgreSQL."""
+    return getattr(getattr(connection.connection, "pgconn", None), "transaction_status", None)
+
+
+def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
+    """Return ``True`` if the driver will send a plain BEGIN ahead of the next statement, ``False`` otherwise."""
+    driver: Any = connection.connection
+    return (
+        getattr(driver, "_autocommit", None) is False
+        and driver.pgconn.transaction_status == IDLE
+        and driver.isolation_level is driver.read_only is driver.deferrable is None
+        and driver.prepare_threshold != 0  # It would prepare the message, which cannot have several statements then.
+    )
+
+
+def execute_with_begin(cursor: Any, statement: str, arguments: tuple[Any, ...] | None) -> None:
+    """Send BEGIN with a statement, whose result is the next one. The driver must not send its own."""
+    driver: Any = cursor.connection
+    driver._autocommit = True
+    try:
+        cursor.execute(f"BEGIN; {statement}", arguments)
+        cursor.nextset()
+    finally:
+        driver._autocommit = False
+
+
+def is_in_own_block(driver: Any) -> bool:
+    """Return ``True`` within a ``transaction()`` block of the driver, which refuses a COMMIT."""
+    return bool(getattr(driver, "_num_transactions", 1))

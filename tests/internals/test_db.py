@@ -1,0 +1,138 @@
+"""What the package assumes about the transactions of Django and psycopg, and about asgiref.
+
+The savepoints and the early BEGIN are in integration/test_savepoints.py, and cursors in scenarios/test_leftovers.py.
+"""
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+from asgiref.sync import SyncToAsync, sync_to_async
+from django.db import OperationalError, connections, transaction
+
+from django_idempotency.internals.asgiref import shield_coroutines
+from django_idempotency.internals.django import db
+from django_idempotency.internals.django.db_patches import Patches
+from django_idempotency.internals.django.db_requests import find_wrapped, has_opted_out
+from django_idempotency.internals.generators import close_generators
+from django_idempotency.internals.psycopg import is_in_own_block
+
+pytestmark = pytest.mark.wide
+postgres_only = pytest.mark.skipif(connections["default"].vendor != "postgresql", reason="needs psycopg")
+
+
+@pytest.fixture
+def connection(transactional_db):
+    connections["default"].ensure_connection()
+    return connections["default"]
+
+
+def test_a_pinned_block_commits_only_after_it_is_rewound(connection):
+    hook = Mock()
+    with transaction.atomic():
+        transaction.on_commit(hook)
+        before, _ = db.pin(connection)
+        transaction.atomic().__exit__(*db.COMMIT)
+        hook.assert_not_called()
+        db.rewind(connection, before)
+        assert (db.count_blocks(connection), db.began_in_autocommit(connection)) == (1, True)
+    hook.assert_called_once()
+
+
+def test_a_rewind_to_before_a_pinned_block_ends_its_transaction(connection):
+    outside = db.read_nesting(connection)
+    transaction.atomic().__enter__()
+    db.pin(connection)
+    db.rewind(connection, outside)
+    assert (connection.in_atomic_block, connection.get_autocommit()) == (False, True)
+
+
+@pytest.mark.parametrize("rolls_back", [False, True])
+def test_only_hooks_that_have_not_run_stay_in_their_list(connection, rolls_back):
+    with transaction.atomic():
+        transaction.on_commit(dict)
+        hooks = db.hooks_of(connection)
+        transaction.set_rollback(rolls_back)
+        assert db.cannot_commit(connection) is rolls_back
+    assert [hook for _, hook, _ in hooks] == [dict] * rolls_back
+
+
+def test_an_error_is_noted_although_it_was_caught(connection):
+    with suppress(OperationalError), connection.wrap_database_errors:
+        raise connection.Database.OperationalError
+    assert db.had_errors(connection)
+    db.set_errors(connection, False)
+    assert not db.had_errors(connection)
+
+
+def test_a_wrapper_is_listed(connection):
+    with connection.execute_wrapper(print):
+        assert (db.wrappers_of(connection), db.takes_several(connection)) == ([print], False)
+
+
+@postgres_only
+def test_the_block_of_a_closed_connection_ends_without_connecting(connection):
+    db.close_after_request(connection)
+    connection.close_if_unusable_or_obsolete()
+    assert connection.connection is None
+    db.enter_closed(connection, atomic := transaction.atomic())
+    assert db.was_closed(connection)
+    atomic.__exit__(*db.COMMIT)
+    assert (connection.connection, connection.in_atomic_block) == (None, False)
+
+
+@postgres_only
+def test_a_block_of_the_driver_is_recognized(connection):
+    with connection.connection.transaction():
+        assert is_in_own_block(connection.connection)
+    assert not is_in_own_block(connection.connection)
+
+
+def test_django_connects_through_the_patch_until_it_is_removed(connection):
+    other, patches, connect = connection.copy(), Patches(), Mock()
+    patches.apply(other, connect)
+    other.ensure_connection()
+    connect.assert_called_once()
+    assert "savepoint_rollback" not in vars(other)
+    patches.remove(has_failed=False)
+    assert "connect" not in vars(other)
+
+
+def test_the_view_in_a_block_is_found_only_for_its_own_match(connection):
+    def view(request):
+        return [find_wrapped({"default": db.find_blocks(connection)}, each) for each in (request.resolver_match, 1)]
+
+    assert transaction.atomic(view)(SimpleNamespace(resolver_match=object())) == [view, None]
+    assert not has_opted_out(view, "default")
+    assert has_opted_out(transaction.non_atomic_requests(view), "default")
+
+
+def test_a_generator_that_only_a_traceback_keeps_is_closed():
+    closed = []
+
+    def lines():
+        try:
+            yield
+        finally:
+            closed.append(True)
+
+    def fail():
+        unread = lines()
+        raise LookupError(next(unread))
+
+    with pytest.raises(LookupError) as caught:
+        fail()
+    assert not closed
+    close_generators(caught.value, None, lambda: not closed)
+    assert closed
+
+
+def test_the_list_of_tasks_that_asgiref_would_cancel_is_taken_away():
+    def shield():
+        before = SyncToAsync.threadlocal.task_context
+        shield_coroutines()
+        return before, SyncToAsync.threadlocal.task_context
+
+    assert asyncio.run(sync_to_async(shield)()) == ([], None)
