@@ -137,6 +137,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         lease=policy.lease.total_seconds(),
         max_wait=policy.max_wait.total_seconds(),
         silence=None if policy.silence is None else policy.silence.total_seconds(),
+        retention=policy.retention.total_seconds(),
     )
 
 
@@ -192,7 +193,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
             attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
             return replay
-        _require_expired_lease(attempt.store, record, attempt.policy)
+        _require_expired_lease(record, attempt.policy)
         _check_resumable(attempt.store, record, attempt.policy)
     arrival = _decide_arrival(request, attempt.policy, record)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
@@ -324,7 +325,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
         raise KeyReused
 
 
-def _require_expired_lease(store: Store, record: Record, policy: ResolvedPolicy) -> None:
+def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:
     """Check that another request may take over the claim.
 
     :raises InProgress: its lease has not expired.
@@ -342,7 +343,7 @@ def _require_expired_lease(store: Store, record: Record, policy: ResolvedPolicy)
         raise Held
     if record.lease_left is not None and record.lease_left > 0:
         # Pauses double, so the client has its answer within twice the time of the work, and after few requests.
-        pause = max(1.0, store.age_of_claim(record.id))
+        pause = max(1.0, record.age)
         raise InProgress(min(pause, record.lease_left, policy.longest_pause))
 
 

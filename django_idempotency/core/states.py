@@ -43,7 +43,7 @@ class IdempotencyMode(str, Enum):
     between."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class RecordedResponse:
     """The response that a retry receives.
 
@@ -57,12 +57,13 @@ class RecordedResponse:
     body: bytes | None = field(repr=False)
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Record:
     """A row of the table of keys.
 
     :param lease_left: the seconds until the lease expires, by the database's clock. Negative after that.
     :param needs_review: only a person can decide what becomes of the claim.
+    :param age: the seconds since the key was claimed.
     """
 
     id: UUID
@@ -80,6 +81,7 @@ class Record:
     held_reason: str | None = None
     sweeps: int = 0
     needs_review: bool = False
+    age: float = field(default=0.0, compare=False)
 
     @property
     def is_vacant(self) -> bool:
@@ -137,7 +139,7 @@ class Sealing(str, Enum):
     """No partition takes the record. Create it, and seal again."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ClaimAnswer:
     verdict: Verdict
     record: Record | None = None
@@ -145,7 +147,7 @@ class ClaimAnswer:
     """The session of the server that has made the claim, where another connection can see its transactions."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class ClaimRow:
     """The row that claims a key. Durations are in seconds."""
 
@@ -160,3 +162,5 @@ class ClaimRow:
     max_wait: float
     silence: float | None = None
     """How long the transaction of an ATOMIC claim may go without a statement. None: as long as the lease."""
+    retention: float = 0.0
+    """How far ahead a record of this key is expected to expire. A later one is found too, but more slowly."""

@@ -183,10 +183,6 @@ class Store(Protocol):
         """Return the time in seconds since the epoch, by the clock that measures leases."""
         ...
 
-    def age_of_claim(self, id: UUID) -> float:
-        """Return how long the key has been in flight, or 0 if it is not any more."""
-        ...
-
     def find(self, id: UUID) -> Record | None:
         """Return the record, expired or not. It proves what was committed, and is no answer to a claim."""
         ...
@@ -230,18 +226,18 @@ COLUMNS = (
 )
 
 
-def record_from(columns: Mapping[str, Any], lease_left: float | None) -> Record:
+def record_from(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
     """Make a record from the ``COLUMNS`` of a row.
 
     :raises StoreUnavailable: another version of the package has written it.
     """
     try:
-        return _read_record(columns, lease_left)
+        return _read_record(columns, lease_left, age)
     except (LookupError, TypeError, ValueError) as error:
         raise StoreUnavailable(f"{columns['id']} was written by another version of the package") from error
 
 
-def _read_record(columns: Mapping[str, Any], lease_left: float | None) -> Record:
+def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
     response = None
     if columns["state"] == State.SEALED.value:
         headers, body = columns["response_headers"], columns["response_body"]
@@ -264,6 +260,7 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None) -> Record
         owner_token=columns["owner_token"],
         attempts=columns["attempts"],
         lease_left=lease_left,
+        age=age,
         response=response,
         progress=progress,
         held_reason=columns["held_reason"],

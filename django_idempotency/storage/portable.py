@@ -227,10 +227,6 @@ class PortableStore:
     def _now(self) -> datetime:
         return as_kept(datetime.fromtimestamp(self.now(), timezone.utc))
 
-    def age_of_claim(self, id: UUID) -> float:
-        times = [*self._keys.filter(id=id, state=State.IN_FLIGHT.value).values_list("claimed_at", flat=True).iterator()]
-        return (self._now() - times[0]).total_seconds() if times else 0.0
-
     def find(self, id: UUID) -> Record | None:
         return _found(self._keys.filter(id=id), self._now())
 
@@ -285,4 +281,5 @@ def _found(keys: models.QuerySet[IdempotencyKey], now: datetime) -> Record | Non
 
 def _record(row: IdempotencyKey, now: datetime) -> Record:
     lease_left = (row.lease_expires_at - now).total_seconds() if row.lease_expires_at else None
-    return record_from({column: getattr(row, column) for column in COLUMNS}, lease_left)
+    age = (now - row.claimed_at).total_seconds()
+    return record_from({column: getattr(row, column) for column in COLUMNS}, lease_left, age)

@@ -20,8 +20,17 @@ from django.utils.dateparse import parse_datetime
 
 from ..core.errors import without_arguments
 from ..core.progress import Progress
-from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
-from ..internals.django.db import count_savepoints, takes_several
+from ..core.states import (
+    ClaimAnswer,
+    ClaimRow,
+    ClaimVersion,
+    IdempotencyMode,
+    Record,
+    RecordedResponse,
+    Sealing,
+    Verdict,
+)
+from ..internals.django.db import count_savepoints, takes_several, wrappers_of
 from ..internals.psycopg import awaits_begin, execute_with_begin
 from .base import NEVER, as_kept, record_from, skip_unreadable
 from .errors import JUST_MOVING, sqlstate, transient_cause
@@ -38,19 +47,7 @@ UPDATE idempotency_key_in_flight SET
     sweep_after = coalesce(clock_timestamp() + make_interval(secs => %s), %s)
 WHERE id = %s AND owner_token = %s
 """
-_FIND = "SELECT idempotency_record_v1(k)::text FROM idempotency_key AS k WHERE k.id = %s"
-_AGE = "SELECT extract(epoch FROM clock_timestamp() - claimed_at) FROM idempotency_key_in_flight WHERE id = %s"
-# The host of a slow owner answers these probes. One that has vanished does not, and loses its locks after 30 seconds.
-_KEEPALIVES = {
-    "tcp_keepalives_idle": 15,
-    "tcp_keepalives_interval": 5,
-    "tcp_keepalives_count": 3,
-    "tcp_user_timeout": 30_000,  # No probe is sent while an answer of the server is not acknowledged.
-}
-_WATCH = ", ".join(
-    ["idempotency_limit_silence_v1({})", *(f"set_config('{name}', '{to}', true)" for name, to in _KEEPALIVES.items())]
-)
-_LIMIT_SILENCE = f"SELECT pg_backend_pid(), {_WATCH}"
+_FIND = "SELECT idempotency_record_v2(k)::text, k.response_body FROM idempotency_key AS k WHERE k.id = %s"
 # A transaction, and each savepoint in it, gets an id when it writes, and holds a lock on that id. If the write was in a
 # block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
 _HAS_WRITTEN = """
@@ -68,7 +65,7 @@ WHERE k.lease_expires_at + make_interval(secs => coalesce(k.stale_after, %s)) <=
 ORDER BY k.lease_expires_at
 LIMIT %s
 """
-_LIST_STALE = f"SELECT k.id, idempotency_record_v1(k)::text {_STALE}"
+_LIST_STALE = f"SELECT k.id, idempotency_record_v2(k)::text {_STALE}"
 _TAKE = """
 UPDATE idempotency_key_in_flight AS taken SET
     owner_token = %s,
@@ -76,7 +73,7 @@ UPDATE idempotency_key_in_flight AS taken SET
     sweeps = least(taken.sweeps + 1, 32767),
     lease_expires_at = clock_timestamp() + make_interval(secs => %s)
 WHERE {condition}
-RETURNING taken.id, idempotency_record_v1(taken)::text
+RETURNING taken.id, idempotency_record_v2(taken)::text
 """
 _TAKE_STALE = _TAKE.format(condition=f"id = (SELECT k.id {_STALE} FOR UPDATE SKIP LOCKED)")
 _AS_SEEN = "id = %s AND owner_token = %s AND lease_expires_at = %s AND lease_expires_at <= clock_timestamp()"
@@ -110,18 +107,20 @@ class PostgresStore:
     def claim(
         self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
     ) -> ClaimAnswer:
+        silence = (claim.silence or claim.lease) if watch_transaction else None
         statement = _claim_statement(
-            scheme=claim.fingerprint_scheme,
-            mode=claim.mode.value,
-            lease=claim.lease,
-            max_wait=claim.max_wait,
-            silence=(claim.silence or claim.lease) if watch_transaction else None,
+            claim.fingerprint_scheme,
+            claim.mode,
+            claim.lease,
+            claim.max_wait,
+            claim.retention,
+            silence=silence,
             then=then,
         )
-        arguments = (claim.id, claim.scope, claim.key, claim.fingerprint, claim.owner_token)
-        answer, session, *_ = self._row(statement, arguments, first=first, may_begin=then is not None)
+        arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
+        answer, body, session = self._row(statement, arguments, first=first, may_begin=then is not None)
         if answer.startswith("{"):
-            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer))
+            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body))
         return ClaimAnswer(Verdict(answer), session=session)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
@@ -146,7 +145,7 @@ class PostgresStore:
         )
 
     def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
-        then = f"COMMIT AND CHAIN; {_LIMIT_SILENCE.format(silence)}"
+        then = f"COMMIT AND CHAIN; SELECT {_limit_silence(silence)}"
         answer = self.claim(claim, then=then)
         if answer.verdict is Verdict.WRONG_ISOLATION:
             _reads_committed[connections[self.alias].connection] = False
@@ -157,22 +156,22 @@ class PostgresStore:
         if driver not in _reads_committed:
             _reads_committed[driver] = self._first_row("SHOW transaction_isolation")[0] == "read committed"
         if _reads_committed[driver]:
-            return int(self._first_row(_LIMIT_SILENCE.format(seconds))[0])
+            return int(self._first_row(f"SELECT {_limit_silence(seconds)}")[0])
         self._limit_silence_without_query(seconds)
         return None  # Leases are not renewed at this level, so nobody looks for the session.
 
     def _limit_silence_without_query(self, seconds: float) -> None:
-        """Do what ``sql/limit_silence_v1.sql`` does. A query would fix the snapshot before the view has its locks."""
+        """Set the limit of ``limit_silence_v2``. A query would fix the snapshot before the view has its locks."""
         (shown,) = self._first_row("SHOW idle_in_transaction_session_timeout")
         present = int(shown.rstrip(string.ascii_letters)) * _MILLISECONDS[shown.lstrip(string.digits)]
-        limit = min(math.ceil(seconds * 1000), present or _LONGEST_TIMEOUT)
+        limit = min(_milliseconds(seconds), present or _LONGEST_TIMEOUT)
         with connections[self.alias].cursor() as cursor:
             cursor.execute(f"SET LOCAL idle_in_transaction_session_timeout = {limit}")
 
     def _first_row(self, statement: str) -> Any:
         """Return the only row of a statement that may be the first of its transaction."""
         # Without arguments, because a cursor that binds them on the server takes only one statement.
-        return self._row(statement, None, may_begin=not connections[self.alias].execute_wrappers)
+        return self._row(statement, None, may_begin=not wrappers_of(connections[self.alias]))
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         arguments = (
@@ -289,12 +288,9 @@ class PostgresStore:
     def now(self) -> float:
         return float(self._value(_NOW, ()))
 
-    def age_of_claim(self, id: UUID) -> float:
-        return float(self._value(_AGE, (id,)) or 0)
-
     def find(self, id: UUID) -> Record | None:
-        found = self._value(_FIND, (id,))
-        return None if found is None else _record(id, found)
+        found = self._row(_FIND, (id,))
+        return None if found is None else _record(id, *found)
 
     def _changed(self, statement: str, arguments: tuple[Any, ...]) -> int:
         """Return how many rows a statement changed that is conditional on the owner token."""
@@ -327,28 +323,44 @@ class PostgresStore:
 
 
 # The values of a policy are part of the text, which the driver caches. As arguments, they would take each request as
-# long again as its own arguments do.
+# long again as its own arguments do. Ids and numbers travel as text, which spares both sides a conversion.
 
 
 @lru_cache
 def _claim_statement(
-    *, scheme: int, mode: str, lease: float, max_wait: float, silence: float | None, then: str | None
+    scheme: int,
+    mode: IdempotencyMode,
+    lease: float,
+    max_wait: float,
+    retention: float,
+    *,
+    silence: float | None,
+    then: str | None,
 ) -> str:
-    terms = f"{scheme}::smallint, '{mode}', {lease}, {max_wait}, false"
-    claim = f"SELECT idempotency_claim_v1(%s, %s, %s, %s, %s, {terms}), pg_backend_pid()"
-    if silence is not None:
-        claim = f"{claim}, {_WATCH.format(silence)}"
+    terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {_milliseconds(max_wait)}, '{retention:f} s'"
+    session = "pg_backend_pid()" if silence is None else _limit_silence(silence)
+    claim = f"SELECT answer, body, {session} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
     return f"{claim}; {then}" if then else claim
 
 
+@lru_cache
+def _limit_silence(seconds: float) -> str:
+    return f"idempotency_limit_silence_v2('{_milliseconds(seconds)}')"
+
+
+def _milliseconds(seconds: float) -> int:
+    """Return a time-out within the range of PostgreSQL's settings, where 0 would mean for ever."""
+    return min(max(math.ceil(seconds * 1000), 1), _LONGEST_TIMEOUT)
+
+
 def _seal_arguments(id: UUID, owner_token: UUID, response: RecordedResponse) -> tuple[Any, ...]:
-    return id, owner_token, response.status, json.dumps(response.headers), response.body
+    return id.hex, owner_token.hex, f"{response.status:d}", json.dumps(response.headers), response.body
 
 
 @lru_cache
 def _seal_statement(retention: float, durable: bool, lease: float, least_steps: int, *more: str) -> str:
-    terms = ", ".join((f"{retention}", f"{durable}", f"{lease}", f"{least_steps}", *more))
-    return f"SELECT idempotency_seal_v1(%s, %s, %s::smallint, %s::jsonb, %s, {terms})"
+    terms = ", ".join((f"'{retention}'", f"{durable}", f"'{lease}'", f"{least_steps}", *more))
+    return f"SELECT idempotency_seal_v1(%s, %s, %s, %s, %s, {terms})"
 
 
 @lru_cache
@@ -379,15 +391,15 @@ def _first(cursor: Any) -> Record | None:
     return _record(row[0], row[1]) if row else None
 
 
-def _record(id: UUID, text: str) -> Record:
-    """Read the JSON that ``sql/record_v1.sql`` makes."""
+def _record(id: UUID, text: str, body: bytes | None = None) -> Record:
+    """Read the JSON that ``sql/record_v2.sql`` makes."""
     standing = json.loads(text)
-    body, sweep_after = standing["response_body"], parse_datetime(standing["sweep_after"] or "")
+    sweep_after = parse_datetime(standing["sweep_after"] or "")
     columns = standing | {
         "id": id,
         "fingerprint": bytes.fromhex(standing["fingerprint"]),
         "owner_token": UUID(standing["owner_token"]),
-        "response_body": None if body is None else bytes.fromhex(body),
+        "response_body": body,
         "sweep_after": None if sweep_after is None else as_kept(sweep_after),
     }
-    return record_from(columns, standing["lease_left"])
+    return record_from(columns, standing["lease_left"], standing["age"])

@@ -1687,7 +1687,7 @@ class TestDatabases:
         role(*OF_KEYS, *OF_COUNTS)
         messages = of_database()
         assert ids(messages) == {"E035"}
-        assert "EXECUTE on idempotency_claim_v1" in text(messages)
+        assert "EXECUTE on idempotency_claim_v2" in text(messages)
 
     def test_row_level_security_that_hides_all_keys(self, cursor, role):
         cursor.execute("ALTER TABLE idempotency_key ENABLE ROW LEVEL SECURITY")

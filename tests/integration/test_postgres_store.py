@@ -104,8 +104,8 @@ def test_a_duplicate_that_waited_for_a_claim_that_was_committed_goes_round_and_f
 
 @pytest.mark.full
 def test_an_owner_that_ends_between_the_insert_and_the_next_look_is_never_an_empty_answer(lab, crowd):
-    after_conflict = "IF NOT FOUND THEN"
-    doctor(lab, "claim_v1", after_conflict, f"{after_conflict} PERFORM pg_advisory_xact_lock_shared(7);")
+    after_conflict = "latest := 'infinity';"
+    doctor(lab, "claim_v2", after_conflict, f"{after_conflict} PERFORM pg_advisory_xact_lock_shared(7);")
     owner, rival, porter = Keys(lab.session()), Keys(lab.session()), lab.session()
     at_the_gate = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
     for end, verdict in ((owner.release, Verdict.CLAIMED), (owner.seal, Verdict.FOUND)):

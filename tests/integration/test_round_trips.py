@@ -121,7 +121,7 @@ WAYS = (through_mixin, through_decorator)
 def test_a_fresh_request_in_atomic_mode_claims_in_one_and_seals_in_another(send):
     for way in WAYS:
         assert send(way(IdempotencyMode.ATOMIC)) == [
-            ["BEGIN", "claim", "limit_silence", "SAVEPOINT"],
+            ["BEGIN", "limit_silence", "claim", "SAVEPOINT"],
             [EFFECT],
             SEAL_AND_COMMIT,
         ]
@@ -145,13 +145,13 @@ def test_there_is_a_moment_between_seal_and_commit_where_a_test_asks_for_one(sen
 def test_a_replay_is_one_statement(send):
     atomic, leased, key = through_mixin(IdempotencyMode.ATOMIC), through_mixin(IdempotencyMode.LEASED), str(uuid4())
     send(atomic, key=key)
-    assert send(atomic, key=key) == [["BEGIN", "claim", "limit_silence", "SAVEPOINT"], ["COMMIT"]]
+    assert send(atomic, key=key) == [["BEGIN", "limit_silence", "claim", "SAVEPOINT"], ["COMMIT"]]
     assert send(leased, key=key) == [CLAIM_AND_BEGIN, ["ROLLBACK"]]
 
 
 def test_a_released_key_costs_the_rollback_and_in_leased_mode_a_transaction_more(send):
     assert send(through_mixin(IdempotencyMode.ATOMIC), query="?refuse") == [
-        ["BEGIN", "claim", "limit_silence", "SAVEPOINT"],
+        ["BEGIN", "limit_silence", "claim", "SAVEPOINT"],
         ["ROLLBACK"],
     ]
     assert send(through_mixin(IdempotencyMode.LEASED), query="?refuse") == [
@@ -170,7 +170,7 @@ def test_without_a_key_a_request_is_as_if_unprotected(send):
 def test_what_atomic_requests_gave_is_one_pair_still(send, atomic_requests):
     assert send(Plain.as_view()) == [["BEGIN"], [EFFECT], ["COMMIT"]]
     assert send(through_mixin(IdempotencyMode.ATOMIC)) == [
-        ["BEGIN", "claim", "limit_silence", "SAVEPOINT"],
+        ["BEGIN", "limit_silence", "claim", "SAVEPOINT"],
         [EFFECT],
         SEAL_AND_COMMIT,
     ]
@@ -183,7 +183,7 @@ def test_a_transaction_that_authentication_began_carries_the_claim_or_costs_a_pa
     assert send(through_mixin(IdempotencyMode.ATOMIC), query="?look") == [
         ["BEGIN"],
         [LOOK],
-        ["SAVEPOINT", "claim", "limit_silence", "SAVEPOINT"],
+        ["SAVEPOINT", "limit_silence", "claim", "SAVEPOINT"],
         [EFFECT],
         SEAL_AND_COMMIT,
     ]
@@ -201,7 +201,7 @@ def test_a_transaction_that_authentication_began_carries_the_claim_or_costs_a_pa
 def test_with_server_side_binding_nothing_travels(send, server_side_binding):
     assert send(through_mixin(IdempotencyMode.ATOMIC)) == [
         ["BEGIN"],
-        ["claim", "limit_silence"],
+        ["limit_silence", "claim"],
         ["SAVEPOINT"],
         [EFFECT],
         ["seal"],

@@ -116,13 +116,13 @@ def test_the_hot_partition_is_vacuumed_by_dead_rows_alone_and_has_room_for_updat
 
 def test_one_function_a_statement_and_each_is_there(lab):
     names = {name for kind, name in objects(lab) if kind == "function"}
-    assert names == {f"idempotency_{name}" for name in FUNCTIONS}
+    assert names == {f"idempotency_{name}" for name in (*FUNCTIONS, "claim_v1", "record_v1")}
     pinned = lab.rows(
         "SELECT proname FROM pg_proc WHERE pronamespace = %s::regnamespace AND 'enable_seqscan=off' = ANY (proconfig)",
         lab.schema,
     )
     assert {name for (name,) in pinned} == {
-        f"idempotency_{name}_v1" for name in ("advance", "claim", "seal", "take_over")
+        f"idempotency_{name}" for name in ("advance_v1", "claim_v1", "claim_v2", "seal_v1", "take_over_v1")
     }
 
 
@@ -217,7 +217,8 @@ def test_it_reverses_on_sqlite_as_well(tmp_path, django_db_blocker):
 def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     before = objects(lab)
     output = StringIO()
-    call_command("sqlmigrate", "django_idempotency", "0001", database=lab.aliases[0], stdout=output)
+    for name in ("0001", "0003"):
+        call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], stdout=output)
     forwards = output.getvalue()
     migrate(lab.aliases[0], "zero")
     lab.do(forwards)
@@ -226,7 +227,8 @@ def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     assert objects(lab) == before
     assert Keys(lab.aliases[0]).claim(new_claim()).verdict is Verdict.CLAIMED
     output = StringIO()
-    call_command("sqlmigrate", "django_idempotency", "0001", database=lab.aliases[0], backwards=True, stdout=output)
+    for name in ("0003", "0001"):
+        call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], backwards=True, stdout=output)
     lab.do(output.getvalue())
     assert objects(lab) == []
 

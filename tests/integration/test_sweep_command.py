@@ -370,11 +370,11 @@ class TestForever:
     @pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL shows what an idle session has done")
     def test_it_outlives_a_database_that_goes_away(self, sweeper, stale):
         process = sweeper()
-        eventually(lambda: sessions("idempotency_record_v1"), "it sweeps")
+        eventually(lambda: sessions("idempotency_record_v2"), "it sweeps")
         with connection.cursor() as cursor:
             cursor.execute(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = ANY(%s)",
-                [sessions("idempotency_record_v1")],
+                [sessions("idempotency_record_v2")],
             )
         stale()
         documents = iter(process.next, None)

@@ -256,8 +256,8 @@ class TestNotAsMigrated:
             "ALTER TABLE scenario_in_flight RENAME TO idempotency_key_in_flight",
         ),
         "function that claims": (
-            "ALTER FUNCTION idempotency_claim_v1 RENAME TO scenario_claim",
-            "ALTER FUNCTION scenario_claim RENAME TO idempotency_claim_v1",
+            "ALTER FUNCTION idempotency_claim_v2 RENAME TO scenario_claim",
+            "ALTER FUNCTION scenario_claim RENAME TO idempotency_claim_v2",
         ),
         "function that seals": (
             "ALTER FUNCTION idempotency_seal_v1 RENAME TO scenario_seal",

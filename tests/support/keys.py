@@ -34,6 +34,7 @@ def new_claim(**changes: Any) -> ClaimRow:
         mode=IdempotencyMode.LEASED,
         lease=30.0,
         max_wait=0.2,
+        retention=3600.0,
     )
     return replace(usual, **changes)
 
