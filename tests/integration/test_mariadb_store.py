@@ -12,6 +12,7 @@ from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.checks import check_databases
+from django_idempotency.claims.atomic_requests import AtomicRequests
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
 from django_idempotency.claims.transactions import RequestTransactions
@@ -43,7 +44,7 @@ def begin(settings):
     def begin(alias, mode, key, atomic_requests=()):
         settings.IDEMPOTENCY = {"DATABASES": ["default", alias]}
         request = KeyedRequest("auth.user:5 charge:POST", key, Content(method="POST", principal="", body=EmptyBody()))
-        transactions = RequestTransactions({each.using: each for each in atomic_requests})
+        transactions = AtomicRequests({each.using: each for each in atomic_requests}, None)
         transactions.open()
         return claim_key(request, current().resolve(IdempotencyPolicy(using=alias, mode=mode)), transactions)
 
