@@ -47,7 +47,7 @@ class Edit:
         return text.replace(self.old, self.new)
 
 
-CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}_v1.sql" for name in ("claim", "seal", "take_over"))
+CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "unique insert": (
@@ -60,6 +60,13 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "owner token in the seal": (Edit(SEAL, " AND k.owner_token = p_token;", ";"),),
     "second look of the claim": (Edit(CLAIM, "IF sealed_until > clock_timestamp() THEN", "IF false THEN"),),
+    "reach of the second look": (
+        Edit(
+            CLAIM,
+            "PERFORM FROM idempotency_key_sealed AS k WHERE",
+            "PERFORM FROM idempotency_key_sealed AS k WHERE k.expires_at <= latest AND",
+        ),
+    ),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint != own and", "if False and"),),
     "principal in the scope": (
@@ -93,18 +100,19 @@ EXPECTED_IN = {
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",
+    "reach of the second look": "tests/concurrency/test_partitions.py",
     "savepoint": "tests/scenarios/test_table.py",
     "fingerprint": "tests/scenarios/test_table.py",
     "principal in the scope": "tests/unit/test_scope.py",
     "users without an id": "tests/unit/test_scopes.py",
     "path": "tests/scenarios/test_callers.py",
     "lease check": "tests/integration/test_store.py",
-    "review": "tests/scenarios/test_phased.py",
+    "review": "tests/integration/test_operation_runs.py",
     "announcement of a call": "tests/integration/test_operation_runs.py",
     "derived key": "tests/unit/test_derivation.py",
-    "isolation check": "tests/integration/test_isolation.py",
+    "isolation check": "tests/concurrency/test_isolation.py",
     "end of an asynchronous view": "tests/concurrency/test_async_views.py",
-    "renewal": "tests/concurrency/test_renewal.py",
+    "renewal": "tests/crash/test_promise.py",
     "expiry test of pruning": "tests/unit/test_pruning.py",
 }
 """The file that is tried first. A wrong or missing entry only costs time."""
