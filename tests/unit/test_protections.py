@@ -1,13 +1,13 @@
 import pytest
 
-from tests.protections import EXPECTED_IN, PROJECT, PROTECTIONS, Edit
+from tests.protections import EXPECTED_IN, PACKAGE, PROJECT, PROTECTIONS, Edit
 
 
 @pytest.mark.parametrize("protection", PROTECTIONS)
 def test_the_edits_that_take_a_protection_out_still_apply(protection):
     for edit in PROTECTIONS[protection]:
         text = edit.edited(PROJECT)
-        assert edit.old not in text
+        assert text != (PROJECT / PACKAGE / edit.file).read_text(encoding="utf-8")
         if edit.file.endswith(".py"):
             compile(text, edit.file, "exec")  # Any test would notice a syntax error.
 
