@@ -39,6 +39,8 @@ from .hooks import has_new_hooks, run_dropped_hooks
 logger = logging.getLogger("django_idempotency")
 
 
+_OF_LEASE = "its lease (lease=... or IDEMPOTENCY['LEASE'])"
+
 _CAUGHT_ERROR = (
     "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
     "own, and catch the error around the block"
@@ -310,8 +312,8 @@ class AtomicClaim(TransactionalClaim):
         self.block = self.transactions.open_block(self.connection)
         first, savepoint = self.transactions.prepare_claim(self.block), savepoint_on(self.connection)
         if self.block.outermost:
-            of_lease = SilenceLimit(self.row.lease, "its lease (lease=... or IDEMPOTENCY['LEASE'])")
-            self.silence_limit = of_lease if self.row.silence is None else SilenceLimit(self.row.silence)
+            silence = self.row.silence
+            self.silence_limit = SilenceLimit(self.row.lease, _OF_LEASE) if silence is None else SilenceLimit(silence)
         answer = self.store.claim(
             self.row, watch_transaction=self.block.outermost, first=first, then=savepoint.statement
         )

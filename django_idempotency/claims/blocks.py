@@ -52,7 +52,7 @@ class Block:
         connection = self.connection
         if connections[connection.alias] is not connection or connection.connection not in (self.driver, None):
             self.fault = "its connection was replaced, as when an event loop starts in the thread"
-        elif db.read_nesting(connection) != self._expected or is_busy(connection):
+        elif not db.is_as_left(connection, self._expected):
             left_open = "an atomic() block or a query is still open, perhaps in a generator; read that to its end"
             self.fault = left_open if self.has_inner() else "its atomic() block was ended by hand"
         return self.fault

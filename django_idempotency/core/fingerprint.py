@@ -271,7 +271,7 @@ def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
         "url": {**content.url_kwargs},
         "query": _query(content, rules),
         "principal": content.principal,
-        "headers": _headers(content.headers, rules),
+        "headers": _headers(content.headers, rules) if rules.headers else {},
         "body": _body(content.body, rules),
     }
     return hashlib.sha256(canonical_json(document)).digest()
@@ -294,8 +294,6 @@ def _query(content: Content, rules: FingerprintRules) -> JsonValue:
 
 def _headers(headers: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonValue:
     # RFC 9110: the case of names means nothing (section 5.1), nor does white space around a value (5.5).
-    if not rules.headers:
-        return {}
     lowered = ((name.lower(), value.strip(" \t")) for name, value in headers)
     return _grouped((name, value) for name, value in lowered if name in rules.headers)
 

@@ -16,7 +16,9 @@ def is_too_deep(chunks: Iterable[bytes]) -> bool:
     """Return whether JSON in UTF-8 has more than :data:`MAX_DEPTH` levels."""
     depth, is_in_string, open_escape = 0, False, b""
     for chunk in chunks:
-        unescaped = (open_escape + chunk).replace(b"\\\\", b"").replace(b'\\"', b"")
+        unescaped = open_escape + chunk
+        if b"\\" in unescaped:
+            unescaped = unescaped.replace(b"\\\\", b"").replace(b'\\"', b"")
         open_escape = b"\\" if unescaped.endswith(b"\\") else b""
         # Most strings have no bracket. Two quotes less change nothing about what is inside a string.
         parts = unescaped.translate(None, _OTHER_BYTES).replace(b'""', b"").split(b'"')

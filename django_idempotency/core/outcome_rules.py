@@ -83,7 +83,7 @@ class OutcomeRules:
         for cls in type(exception).__mro__ if exception is not None else ():
             if cls in self.by_exception:
                 return self.by_exception[cls]
-        declared = declared_status(exception)
+        declared = None if exception is None else declared_status(exception)
         judged = judged_as or declared or status
         # The status of an exception's response was chosen by the exception handler, and not by the view.
         for each in (status if exception is None else declared or judged, judged):

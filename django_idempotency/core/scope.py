@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from functools import lru_cache
+from functools import lru_cache, partial
 from urllib.parse import quote
 
 from .errors import AnonymousScope
@@ -12,6 +12,9 @@ from .errors import AnonymousScope
 # Control characters, surrogates, and separators of lines and paragraphs: databases refuse some of them, and others
 # could forge a line in a log.
 _UNSAFE_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
+
+_NOBODY = re.compile(r"(^|[\W_])(None|AnonymousUser)$|:$")
+_END_OF_NOBODY = len(":AnonymousUser\n")
 
 WITHOUT_KEY = "nobody"
 """The principal of an operation whose request has come without a key."""
@@ -35,12 +38,7 @@ def build_scope(principal: str | None, endpoint: str) -> str:
 
 def names_nobody(principal: object) -> bool:
     """Return ``True`` for a principal such as ``client:None``, which all callers without a client would share."""
-    return re.search(r"(^|[\W_])(None|AnonymousUser)$|:$", str(principal)) is not None
-
-
-def escape_principal(principal: str) -> str:
-    """Return a principal as it is written in a scope."""
-    return _escaped(principal, also=" ")
+    return _NOBODY.search(str(principal)[-_END_OF_NOBODY:]) is not None
 
 
 def endpoint_of(scope: str) -> str:
@@ -92,3 +90,7 @@ def _escaped(text: str, *, also: str) -> str:
         quote(char, safe="", errors="surrogatepass") if char in ("%", also) or _is_unsafe(char) else char
         for char in text
     )
+
+
+escape_principal = partial(_escaped, also=" ")
+"""Returns a principal as it is written in a scope."""

@@ -34,6 +34,7 @@ from ..http.layers import dotted_path
 from ..http.plan import Plan
 from ..http.requests import has_key, read_key, read_method_overrides
 from ..http.way import Door
+from ..internals.rest_framework import django_request
 from ..storage.errors import is_out_of_reach
 from .hooks import Hooks, read_view_content
 from .policies import actions_of, find_plan
@@ -121,6 +122,8 @@ class Guard(Door):
                 vars(self._view)[name] = self._before[name]
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
+        if getattr(self._view.get_idempotency_key, "__func__", None) is Hooks.get_idempotency_key:
+            return read_key(django_request(self.seen), policy.key, self.seen)
         key = self._view.get_idempotency_key(self.seen, policy)
         return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
 
@@ -184,7 +187,8 @@ class Guard(Door):
             if method not in view.http_method_names:  # The REST framework also serves ("post"), which is a string.
                 continue
             # The view of a blog may keep a row in self.post, or look one up there when it knows its caller.
-            is_look_up = isinstance(getattr(type(view), method, None), _PROPERTIES)
+            declared = getattr(type(view), method, None)
+            is_look_up = declared is not None and isinstance(declared, _PROPERTIES)
             handler = None if is_look_up and method != str(self.request.method).lower() else getattr(view, method, None)
             if callable(handler) and not isinstance(handler, _GuardedHandler):
                 setattr(view, method, _GuardedHandler(self._handle, method, handler))
@@ -270,7 +274,7 @@ class Guard(Door):
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             return fill_placeholder(response, self._replacement)
-        if 200 <= response.status_code < 300 and not self._has_failed and self.find_unclaimed():
+        if not (self._calls or self._has_failed) and 200 <= response.status_code < 300 and self.find_unclaimed():
             raise ImproperlyConfigured(
                 f"{type(self._view).__name__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin. "

@@ -26,6 +26,7 @@ class Plan:
     policy: ResolvedPolicy
     endpoint: str
     only_observes: bool
+    reads_age: bool
     is_webhook: bool
     capture: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse]
     replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
@@ -48,6 +49,7 @@ def plan_for(
             resolved,
             endpoint_name(view, action, sent_as or method, resolved.endpoint),
             only_observes=settings.OBSERVE_ONLY,
+            reads_age=resolved.trust_uuid7 or settings.FIRST_SENT_HEADER is not None,
             is_webhook=isinstance(resolved.fingerprint, EventRules),
             capture=capture,
             replay=replay,

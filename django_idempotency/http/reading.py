@@ -9,12 +9,13 @@ from typing import Any
 from uuid import uuid4
 
 from django.db import Error as DatabaseFailure
-from django.http import HttpRequest
+from django.http import HttpRequest, UnreadablePostError
 
 from ..claims.claiming import KeyedRequest, refuse_outage
 from ..core.errors import (
     AnonymousScope,
     IdempotencyError,
+    MalformedBody,
     MalformedKey,
     MissingKey,
 )
@@ -28,7 +29,7 @@ from ..keys import FORM_FIELD
 from ..scopes import by_user, caller_of
 from ..signals import report
 from ..storage.errors import error_class
-from .bodies import BodyLoan, lend, refuse_partial_form
+from .bodies import BROKEN_OFF, Bookmark, lend, read_body, refuse_partial_form
 from .companions.deliveries import as_delivery
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
@@ -46,7 +47,7 @@ class Reader:
     kwargs: Mapping[str, Any]
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
-        return read_key(self.request, policy.key)
+        return read_key(self.request, policy.key, self.seen)
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
@@ -61,42 +62,45 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
 
     :raises IdempotencyError: the request is refused.
     """
+    bookmark = Bookmark(reader.request, reader.seen)
     try:
-        if plan.only_observes:
-            counted_as = _observe(plan, reader)
-        elif (keyed := _read_keyed(plan, reader)) is not None:
-            return keyed
-        else:
-            counted_as = _accept_without_key(plan, reader.request)
+        found = _observe(plan, reader) if plan.only_observes else _read_keyed(plan, reader)
+        found = found or _accept_without_key(plan, reader.request)
     except IdempotencyError as error:
         logger.info("A request to %s is refused: %s.", plan.endpoint, error.slug)
         if outcome := outcome_of(error):
             report(outcome, plan.endpoint)
         raise
-    if plan.policy.mode is not IdempotencyMode.PHASED:
-        return counted_as
+    bookmark.restore()
+    if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
+        return found
     # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.
     nobody, content = build_scope(WITHOUT_KEY, plan.endpoint), Content("", "", EmptyBody())
-    return KeyedRequest(nobody, str(uuid4()), content, counted_as=counted_as)
+    return KeyedRequest(nobody, str(uuid4()), content, counted_as=found)
 
 
 def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | None:
     request, seen, policy = reader.request, reader.seen, plan.policy
     try:  # Each step can be code of the project, which may query the database or read the body.
-        with BodyLoan(request, seen):
-            if (key := reader.read_key(policy)) is None:
-                if policy.key is not None:
-                    refuse_partial_form(request)  # The key may be in the part that is missing.
-                return None
-            principal = lend(request, seen, reader.read_principal, policy)
-            if names_nobody(principal) and by_user(seen) is None:
-                raise AnonymousScope
-            scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
-            age = age_on_arrival(request, key, policy)  # Last, because a slow upload makes the request older.
-            keyed = KeyedRequest(scope, key, content, age, origin=seen, equivalents=content.as_unparsed)
-            return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
+        if (key := reader.read_key(policy)) is None:
+            if policy.key is not None:
+                refuse_partial_form(request)  # The key may be in the part that is missing.
+            return None
+        principal = lend(request, seen, reader.read_principal, policy)
+        if names_nobody(principal) and by_user(seen) is None:
+            raise AnonymousScope
+        scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
+        # Last, because a slow upload makes the request older.
+        age = age_on_arrival(request, key, policy) if plan.reads_age else None
+        keyed = KeyedRequest(scope, key, content, age, origin=seen, equivalents=content.as_unparsed)
+        return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
     except DatabaseFailure as error:
         refuse_outage(error)
+        raise
+    except UnreadablePostError as error:
+        raise MalformedBody(BROKEN_OFF) from error
+    except RecursionError:
+        read_body(request)  # This raises only if the body is the cause.
         raise
 
 
@@ -114,8 +118,7 @@ def _observe(plan: Plan, reader: Reader) -> RequestOutcome:
     """Log what the client sent. The setting OBSERVE_ONLY is on."""
     _warn_that_nothing_is_protected()
     try:
-        with BodyLoan(reader.request, reader.seen, refuses=False):
-            outcome = RequestOutcome.MISSING_KEY if reader.read_key(plan.policy) is None else RequestOutcome.OBSERVED
+        outcome = RequestOutcome.MISSING_KEY if reader.read_key(plan.policy) is None else RequestOutcome.OBSERVED
     except MalformedKey:
         outcome = RequestOutcome.MALFORMED_KEY
     except (AttributeError, LookupError, TypeError, ValueError) as error:

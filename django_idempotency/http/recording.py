@@ -41,7 +41,7 @@ def render_and_judge(
     represent: Callable[[HttpResponseBase], HttpResponse] | None,
 ) -> tuple[HttpResponseBase, HandlerResult]:
     """Return the response to send, and what the claim needs to seal it or to release the key."""
-    context = _find_page_context(response)
+    context = _find_page_context(response) if getattr(response, "status_code", None) in (200, 422) else None
     # Before the template, which validates the other forms.
     have_errors = [] if context is None else [*find_form_errors(request, context)]
     render = None if represent else getattr(response, "render", None)
@@ -72,8 +72,6 @@ def render_and_judge(
 
 def _find_page_context(response: Any) -> Any:
     """Return the context of a page that may show a form again, or None."""
-    if getattr(response, "status_code", None) not in (200, 422):
-        return None
     renderer = getattr(response, "accepted_renderer", None)
     # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
     if getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context"):

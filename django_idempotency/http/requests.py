@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import cache
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, urlencode
@@ -97,7 +97,7 @@ def age_on_arrival(request: HttpRequest, key: str, policy: ResolvedPolicy) -> fl
 def read_content(
     request: HttpRequest,
     user: str | Callable[[], str | None],
-    args: Iterable[Any],
+    args: Collection[Any],
     kwargs: Mapping[str, Any],
     policy: ResolvedPolicy,
     *,
@@ -129,7 +129,7 @@ def read_content(
         body=body,
         principal=principal,
         url_kwargs=_read_url(args, kwargs, skip_arguments, _read_path(request, suffix, version)),
-        query=remove_parameters(_read_query(request), skip_parameters),
+        query=remove_parameters(_read_query(request), skip_parameters) if request.META.get("QUERY_STRING") else "",
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),
     )
 
@@ -167,7 +167,7 @@ def remove_parameters(query: str, names: Collection[str | None]) -> str:
 
 
 def _read_url(
-    args: Iterable[Any], kwargs: Mapping[str, Any], skip_arguments: Collection[str | None], path: str
+    args: Collection[Any], kwargs: Mapping[str, Any], skip_arguments: Collection[str | None], path: str
 ) -> dict[str, str]:
     """Return the arguments of the view, and the path.
 
@@ -175,7 +175,7 @@ def _read_url(
     decorator may have put there instead, such as the number of an account for "me".
     """
     positional = {str(position): value for position, value in enumerate(args)}
-    found = arguments_as_text({**positional, **kwargs}, skip_arguments)
+    found = arguments_as_text({**positional, **kwargs}, skip_arguments) if args or kwargs else {}
     found["the path"] = path  # no argument has a name with spaces
     if site := getattr(settings, "SITE_ID", None):  # Not cached: a middleware may set it for each request.
         # Each site of django.contrib.sites may have servers of its own, and share the database with the others.

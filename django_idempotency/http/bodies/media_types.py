@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 
 from django.http import HttpRequest
 from django.utils.encoding import force_str
@@ -33,8 +34,14 @@ other values the body is another one."""
 
 
 def read_media_type(request: HttpRequest) -> MediaType:
-    headers = [(name, request.META[name]) for name in CONTENT_HEADERS if name in request.META]
-    return (*normalize_media_type(request.content_type, request.content_params), *headers)
+    meta = request.META
+    headers = [(name, meta[name]) for name in CONTENT_HEADERS if name in meta]
+    return (*_normalize(request.content_type, *(request.content_params or {}).items()), *headers)
+
+
+@lru_cache(maxsize=32)  # A project meets only a few.
+def _normalize(name: str | None, *parameters: tuple[str, str]) -> MediaType:
+    return normalize_media_type(name, dict(parameters))
 
 
 def normalize_media_type(name: str | None, parameters: Mapping[str, str | bytes] | None) -> MediaType:

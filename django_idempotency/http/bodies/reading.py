@@ -16,32 +16,9 @@ from ...core.fingerprint import (
     digest_stream,
 )
 from ...internals.django.lengths import BROKEN_OFF, read_length
-from ...internals.django.streams import Bookmark, peek
+from ...internals.django.streams import peek
 from .documents import read_document
 from .media_types import CONTENT_HEADERS, read_media_type
-
-
-class BodyLoan:
-    """The block in which key, caller and content are read. After it, the view goes on where it was in the body.
-
-    :param seen: the request that the view gets.
-    :param refuses: raise MalformedBody if the code inside fails because the body is incomplete or nested too deep.
-    """
-
-    def __init__(self, request: HttpRequest, seen: Any, *, refuses: bool = True) -> None:
-        self._request, self._refuses = request, refuses
-        self._bookmark = Bookmark(request, seen)
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if error is None:
-            self._bookmark.restore()
-        elif self._refuses and isinstance(error, UnreadablePostError):
-            raise MalformedBody(BROKEN_OFF) from error
-        elif self._refuses and isinstance(error, RecursionError):
-            read_body(self._request)  # This raises only if the body is the cause.
 
 
 def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:

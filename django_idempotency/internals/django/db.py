@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..psycopg import IN_ERROR, UNKNOWN, status_of
+from ..psycopg import ACTIVE, IN_ERROR, UNKNOWN, status_of
 
 # The arguments of Atomic.__exit__().
 COMMIT = (None, None, None)
@@ -27,6 +27,11 @@ class Nesting(NamedTuple):
 
 def read_nesting(connection: BaseDatabaseWrapper) -> Nesting:
     return Nesting([*connection.atomic_blocks], [*connection.savepoint_ids])
+
+
+def is_as_left(connection: BaseDatabaseWrapper, nesting: Nesting) -> bool:
+    """Return ``True`` if these blocks and savepoints are open, and no ``copy()`` or ``stream()`` is unfinished."""
+    return (connection.atomic_blocks, connection.savepoint_ids) == nesting and status_of(connection) != ACTIVE
 
 
 def pin(connection: Any) -> tuple[Nesting, Nesting]:

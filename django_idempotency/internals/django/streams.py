@@ -180,14 +180,17 @@ def lend(request: HttpRequest, seen: Any, function: Callable[..., _T], *args: An
 
     :raises UnreadablePostError: the connection has broken during an earlier read.
     """
-    if has_broken_off(request):
-        raise UnreadablePostError(BROKEN_OFF)
-    keep_readable(request)
-    is_parsed = is_parsed_from_stream(request)
-    _rewind(request, is_parsed=is_parsed)  # A permission may have read the body before.
+    is_parsed = False
+    if not isinstance(vars(request).get("_stream"), _UnreadBody):  # A permission may have read the body before.
+        if has_broken_off(request):
+            raise UnreadablePostError(BROKEN_OFF)
+        keep_readable(request)
+        is_parsed = is_parsed_from_stream(request)
+        _rewind(request, is_parsed=is_parsed)
     found = function(*args)
-    _rewind(request, is_parsed=is_parsed)
-    _rewind_own(request, seen)
+    if not isinstance(vars(request).get("_stream"), _UnreadBody):
+        _rewind(request, is_parsed=is_parsed)
+        _rewind_own(request, seen)
     return found
 
 
@@ -250,6 +253,10 @@ class Bookmark:
 
     def __init__(self, request: Any, seen: Any) -> None:
         self._request, self._seen = request, seen
+        self._in_uploads: dict[Any, int] = {}
+        self._in_streams: list[tuple[Any, int]] = []
+        if isinstance(vars(request).get("_stream"), _UnreadBody):
+            return
         self._in_uploads = {upload: upload.tell() for upload in find_uploads(request, seen)}
         self._in_streams = [
             (each, each.tell())
