@@ -25,7 +25,7 @@ copyright = f"2026, {author}"
 release = version = django_idempotency.__version__
 
 extensions = ["myst_parser", "pages", "link_check"]
-exclude_patterns = ["_build", "_generated"]
+exclude_patterns = ["_build"]
 
 myst_enable_extensions = ["colon_fence", "deflist"]
 myst_heading_anchors = 3

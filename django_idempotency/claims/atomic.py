@@ -205,6 +205,10 @@ class TransactionalClaim(Claim):
         is_broken = bool(broken) if result.exception is None else self.store.alias in broken
         # A release undoes the writes, and the client must not get a success that is undone.
         is_refusal = result.status >= 400 and not result.may_have_saved
+        if not is_refusal and result.exception is None:
+            for alias, block in self.transactions.blocks.items():
+                if block.find_fault():  # Nobody can tell whether it has written.
+                    self._refuse(alias)
         if decision is Decision.SEAL and self._had_errors and (is_refusal or result.exception is not None):
             logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
             decision = Decision.RELEASE

@@ -34,6 +34,7 @@ from ..http.layers import dotted_path
 from ..http.plan import Plan
 from ..http.requests import has_key, read_key, read_method_overrides
 from ..http.way import Door
+from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_out_of_reach
 from .hooks import Hooks, read_view_content
@@ -290,6 +291,8 @@ class Guard(Door):
         # the commit, and a retry receives only the representation in it.
         if isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer):
             self.represent = partial(represent_page, view=self._view)
+        if self.claim and (response.status_code >= 400 or post_render_callbacks(response)):
+            self.claim.keep_resets()  # Rendering is code of the project too, and may be rolled back.
         return self.leave(response)
 
     def _refuse_loop(self, response: HttpResponseBase) -> None:

@@ -314,6 +314,7 @@ class Op:
             )
         hooks: list[Any] = []
         driver, has_closed_it = connection.connection, False
+        nesting = db.read_nesting(connection)
         try:
             atomic = transaction.atomic(using=connection.alias, durable=True)
             with not_left_open(connection):
@@ -339,7 +340,11 @@ class Op:
                     block.roll_back()
                 raise
             block.commit()
-        except Exception as error:
+        except BaseException as error:
+            if db.count_blocks(connection) > len(nesting.blocks):  # A time limit has come between two statements.
+                db.rewind(connection, nesting)
+            if not isinstance(error, Exception):
+                raise
             if not self._is_committed(error, is_recorded):
                 self._claim.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
                 raise

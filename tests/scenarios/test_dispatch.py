@@ -261,6 +261,24 @@ def test_so_does_one_before_a_query_with_a_name_that_resembles_set_config(site):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+def test_a_reset_after_rendering_outlasts_a_released_key(site, mode):
+    class Charge(IdempotencyMixin, APIView):
+        idempotency_policy = IdempotencyPolicy(mode=mode)
+
+        def post(self, request):
+            response = Response({}, status=400)
+            response.add_post_render_callback(lambda _: cursor.execute("RESET shop.tenant") and None)
+            return response
+
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        cursor.execute("SET shop.tenant = 'acme'")
+        status = site.send().status_code
+        cursor.execute("SHOW shop.tenant; RESET shop.tenant")
+        assert (status, cursor.fetchone()) == (400, ("",))
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
 @pytest.mark.parametrize("marked", ["default", "other"])
 def test_so_does_one_that_is_undone_with_a_recorded_refusal(site, mode, other, in_atomic_requests, marked):
     class Charge(IdempotencyMixin, APIView):

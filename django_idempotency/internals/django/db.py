@@ -39,9 +39,9 @@ def pin(connection: Any) -> tuple[Nesting, Nesting]:
 
     Django commits when its list of savepoints is empty. With one more entry there, it runs out of blocks first.
     """
-    before = read_nesting(connection)
-    connection.savepoint_ids.append(None)
-    return before, Nesting(before.blocks, [*connection.savepoint_ids])
+    blocks, savepoints = [*connection.atomic_blocks], connection.savepoint_ids
+    savepoints.append(None)
+    return Nesting(blocks, savepoints[:-1]), Nesting(blocks, [*savepoints])
 
 
 def rewind(connection: BaseDatabaseWrapper, nesting: Nesting) -> None:

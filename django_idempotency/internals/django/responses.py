@@ -21,7 +21,7 @@ def closers_of(response: object) -> list[Callable[[], object]]:
 
 def post_render_callbacks(response: Any) -> list[Callable[[Any], Any]]:
     """Only ``render()`` calls them, and a replay is not rendered."""
-    return list(response._post_render_callbacks)
+    return list(getattr(response, "_post_render_callbacks", ()))
 
 
 def has_been_validated(form: object) -> bool:
