@@ -199,7 +199,7 @@ class TestHowMuch:
         settings.ROOT_URLCONF, settings.DATABASE_IS_UP = "urls_with_query", False
         assert "tests.after_an_outage" not in sweeping.load_operations.__wrapped__()
         settings.DATABASE_IS_UP = True
-        claim = sweeping.build_claim(Mock(), Mock(progress=Progress("tests.after_an_outage", {})))
+        claim = sweeping.build_claim(Mock(alias="default"), Mock(progress=Progress("tests.after_an_outage", {})))
         assert claim.policy.max_response_bytes == 7
 
     def test_the_language_of_a_caller_stays(self):
