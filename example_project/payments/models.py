@@ -51,6 +51,7 @@ class Account(models.Model):
     )
     currency = models.CharField(max_length=3, validators=[currency_code])
     name = models.CharField(max_length=100)
+    version = models.PositiveIntegerField(default=1, editable=False)
     created_at = models.DateTimeField(auto_now_add=True)
 
     objects = AccountQuerySet.as_manager()
