@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache, partial
+from importlib.util import find_spec
 from typing import Any
 
 from django.apps import apps
@@ -17,6 +18,7 @@ from django.utils.dateparse import parse_duration
 from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
+from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
 from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
@@ -108,6 +110,16 @@ def _urls(name: str, value: object) -> tuple[str, ...]:
     return urls
 
 
+def _encryption_keys(name: str, value: object) -> tuple[EncryptionKey, ...]:
+    secrets = value if isinstance(value, list | tuple) else ()
+    if not secrets or not all(isinstance(secret, str) and len(secret) >= 32 for secret in secrets):
+        # Without the value, which would get into logs.
+        raise PolicyError(f"{name} must list texts of at least 32 characters. Make one with: openssl rand -hex 32.")
+    if find_spec("cryptography") is None:
+        raise PolicyError(f'{name} needs the package cryptography. Install the extra "encryption".')
+    return tuple(map(EncryptionKey, secrets))
+
+
 _positive = duration(timedelta(seconds=1))
 
 SETTINGS: dict[str, Setting] = {
@@ -128,6 +140,12 @@ SETTINGS: dict[str, Setting] = {
         "Protect nothing: count and log which keys clients send, and refuse no request because of its key. For the "
         "time before a roll-out.",
     ),
+    "ENCRYPTION_KEYS": Setting(
+        None,
+        _encryption_keys,
+        "Secrets that encrypt what is stored. The first one encrypts, and all decrypt. None: nothing is encrypted.",
+        kind=tuple,
+    ),
     # Requests and responses.
     "HEADER": Setting("Idempotency-Key", _header_name, "Request header that carries the key."),
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
@@ -137,7 +155,7 @@ SETTINGS: dict[str, Setting] = {
     "REPLAY_HEADERS": _policy(
         "replay_headers", None, "Response headers to replay. None: all that describe the result.", kind=tuple
     ),
-    "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as encrypted.", importable=True),
+    "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as compressed.", importable=True),
     "PROBLEM_BASE_URI": Setting(
         None,
         text,
@@ -174,6 +192,12 @@ SETTINGS: dict[str, Setting] = {
         duration(timedelta(milliseconds=1)),
         "How long after the end of its lease a claim is stale, so that a sweeper takes it over. An operation can "
         "declare another time.",
+    ),
+    "DERIVED_KEY_NAMESPACE": Setting(
+        None,
+        text,
+        "Sets derived keys apart from those of other deployments that share an account at another system. An operation "
+        "keeps the one that it began with.",
     ),
     # Late requests and expired records.
     "MAX_RETENTION": Setting(

@@ -12,6 +12,7 @@ from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
+from ..claims.phased import describe
 from ..core.errors import IdempotencyError
 from ..recovery.decisions import Refusal, Refused
 from ..recovery.display import (
@@ -73,7 +74,7 @@ class DecisionPages(KeyPages):
         except Refused as refused:
             level, text = messages.ERROR, explain_refusal(refused.reason)
         except IdempotencyError as error:
-            level, text = messages.ERROR, _("Nothing was done: %s") % type(error).__name__
+            level, text = messages.ERROR, _("Nothing was done: %s") % describe(error)
         except DatabaseFailure as error:
             # The COMMIT may have succeeded, if only its answer was lost.
             unknown = _("It is not known whether that was done: %s. Look again.")

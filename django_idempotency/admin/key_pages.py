@@ -17,11 +17,14 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.headers import is_header_name
 from ..core.pasted import as_id
 from ..core.states import State
+from ..encryption import CannotDecrypt
 from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
 from ..recovery import display
 from ..recovery.finding import find_by_ids
+from ..storage.contents import read_response
 from .base import database_of
+from .contents import response_of
 from .decision_pages import DecisionPages
 from .references import find_references
 from .story import describe_told, judge, tell_decisions, tell_story
@@ -92,10 +95,13 @@ class SingleKeyPages(DecisionPages):
         return display.describe_next_sweep(key)
 
     @admin.display(description=gettext_lazy("response body"))
-    def body(self, key: IdempotencyKey) -> str:
-        """Return the body as it is stored, for those who may read it."""
+    def body(self, key: Any) -> str:
+        """Return the body, decrypted, for those who may read it."""
         try:
-            return _("not kept") if key.response_body is None else bytes(key.response_body).decode()[:_MOST_OF_A_BODY]
+            body = read_response(key.pk, key.response_status, key.response_headers or (), key.response_body).body
+            return _("not kept") if body is None else body.decode()[:_MOST_OF_A_BODY]
+        except CannotDecrypt as error:
+            return str(error)
         except UnicodeDecodeError:
             return self.body_size(key)
 
@@ -109,7 +115,7 @@ class SingleKeyPages(DecisionPages):
 
     @admin.display(description=gettext_lazy("response headers"))
     def header_names(self, key: IdempotencyKey) -> str:
-        return ", ".join(name for name, _value in key.response_headers or () if is_header_name(name))
+        return ", ".join(name for name, _value in response_of(key).headers if is_header_name(name))
 
     @admin.display(description=pgettext_lazy("idempotency", "fingerprint"))
     def fingerprint_hex(self, key: IdempotencyKey) -> str:

@@ -25,6 +25,7 @@ from ..recovery.display import describe_request
 from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing
 from .base import is_same_caller
+from .contents import response_of, steps_of
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
 
@@ -61,7 +62,7 @@ def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference |
 
 def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
     """Yield a name, a value, whether the record calls it an id, and whether it is ours, and not of another system."""
-    for step in key.steps or ():
+    for step in steps_of(key):
         name, result = str(step.get("name")), step.get("result")
         is_ours = step.get("kind") != StepKind.CALL.value
         if isinstance(result, dict):
@@ -76,14 +77,15 @@ def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
 
 def _read_answer(key: Any) -> Iterator[tuple[str, str]]:
     """Yield the ids in the header ``Location`` and in the body of an answer, each after a guess of its model."""
-    for header, value in key.response_headers or ():
+    response = response_of(key)
+    for header, value in response.headers:
         if header.lower() == "location" and key.response_status < 300:  # A redirect may lead to a row of any kind.
             with suppress(ValueError):  # The view may have sent what a client wrote.
                 # No guess: a number in a URL may be another field than the primary key.
                 yield "", urlsplit(value).path.rstrip("/").rpartition("/")[2]
-    if key.response_body is not None:
+    if response.body is not None:
         with suppress(ValueError, RecursionError):  # It may be packed by a codec.
-            document = json.loads(bytes(key.response_body))
+            document = json.loads(response.body)
             if isinstance(document, dict) and _may_be_id(document.get("id")):
                 # An action "refund" may answer with its order. Its description, "Order, refund", names no model.
                 yield describe_request(key).lower() if key.response_status == 201 else "", str(document["id"])

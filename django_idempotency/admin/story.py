@@ -15,8 +15,10 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 
 from ..core.headers import RAISED
 from ..core.progress import StepKind, has_answered
+from ..core.states import RecordedResponse
 from ..recovery.display import ON_SCREEN, find_state, format_time
 from .base import sees_all_databases
+from .contents import response_of
 
 
 @dataclass(frozen=True)
@@ -101,24 +103,25 @@ def judge(key: Any) -> Verdict:
     state = find_state(key)
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]
-    status, headers = key.response_status, {name.lower(): value for name, value in key.response_headers or ()}
+    response = response_of(key)
+    status, headers = response.status, {name.lower(): value for name, value in response.headers}
     if 300 <= status < 400 or "x-inertia-location" in headers:  # Inertia redirects with 409.
         return _REDIRECTED
     if status >= 400:
         return _FAILED if status >= 500 else _DECLINED
-    if _is_page(key, headers):
+    if _is_page(response, headers):
         return _SHOWN
-    is_forgotten = key.response_body is None and not headers  # It may have been a page.
+    is_forgotten = response.body is None and not headers  # It may have been a page.
     if status == 202 or (status == 200 and is_forgotten) or RAISED in headers.items():
         return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 
 
-def _is_page(key: Any, headers: dict[str, str]) -> bool:
+def _is_page(response: RecordedResponse, headers: dict[str, str]) -> bool:
     if any(name.startswith(("hx-", "x-inertia")) for name in headers):
         return True  # They tell a script what to show, such as another page.
     # Django calls an empty body HTML, but it is the usual answer to a webhook.
-    return key.response_status == 200 and key.response_body != b"" and "html" in headers.get("content-type", "")
+    return response.status == 200 and response.body != b"" and "html" in headers.get("content-type", "")
 
 
 def tell_story(key: Any) -> list[tuple[str, str]]:

@@ -410,7 +410,7 @@ class Claim:
             raise OutcomeUnknown from error
         try:
             record = repeat_if_broken(connection, lambda: self.store.find(self.row.id))
-        except (DatabaseFailure, TransactionConflict):  # The latter would tell the client that nothing was kept.
+        except (DatabaseFailure, TransactionConflict, StoreUnavailable):  # The last two would deny any effect.
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
             if not self._may_be_taken_over(error):

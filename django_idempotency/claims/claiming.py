@@ -21,13 +21,14 @@ from django.utils.module_loading import autodiscover_modules
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
-from ..core.fingerprint import SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
+from ..core.fingerprint import KEYED_SCHEME, SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
 from ..core.keys import record_id
 from ..core.operations import may_send_again, registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
+from ..encryption import require_key
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
@@ -126,7 +127,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
 
 
 def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
-    return ClaimRow(
+    row = ClaimRow(
         id=record_id(request.scope, request.key),
         scope=request.scope,
         key=request.key,
@@ -139,6 +140,9 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         silence=None if policy.silence is None else policy.silence.total_seconds(),
         retention=policy.retention.total_seconds(),
     )
+    if keys := current().ENCRYPTION_KEYS:
+        row.fingerprint, row.fingerprint_scheme = keys[0].key_fingerprint(row.fingerprint), KEYED_SCHEME
+    return row
 
 
 def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
@@ -309,20 +313,26 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
         refuse_expired()
     if (record.scope, record.key) != (row.scope, row.key):
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
-    if record.is_vacant:
+    if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
         return
-    if scheme == row.fingerprint_scheme:
+    if scheme in (SCHEME, KEYED_SCHEME):
         digest = partial(fingerprint, rules=attempt.policy.fingerprint)
-        own = row.fingerprint
     elif scheme == SCHEME_OF_FORMAT_1:
         from ..compat.records.fingerprints import fingerprint_of_format_1
 
         digest = partial(fingerprint_of_format_1, request.origin, rules=attempt.policy.fingerprint)
-        own = digest(request.content)
     else:
         raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
-    if record.fingerprint != own and record.fingerprint not in map(digest, request.equivalents()):
+    digests = map(digest, _contents_of(request))
+    if scheme == KEYED_SCHEME:
+        digests = map(require_key(record.fingerprint).key_fingerprint, digests)
+    if record.fingerprint not in digests:
         raise KeyReused
+
+
+def _contents_of(request: KeyedRequest) -> Iterator[Content]:
+    yield request.content
+    yield from request.equivalents()
 
 
 def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:

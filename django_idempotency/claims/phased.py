@@ -16,6 +16,7 @@ from ..core.errors import (
     LoggableError,
     NeedsReview,
     OutcomeUnknown,
+    StoreUnavailable,
     is_failure,
     with_causes,
 )
@@ -292,7 +293,7 @@ class UnfinishedOperation(LoggableError):
 
 def describe(error: BaseException) -> str:
     """Return the reason that is recorded with a held key: a message of this package, or only the class of the error."""
-    if isinstance(error, OutcomeUnknown) and isinstance(error.__cause__, LoggableError):
+    if isinstance(error, OutcomeUnknown | StoreUnavailable) and isinstance(error.__cause__, LoggableError):
         error = error.__cause__
     if not isinstance(error, LoggableError):
         return error_class(error)

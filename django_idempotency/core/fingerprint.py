@@ -23,6 +23,9 @@ SCHEME = 1
 """The version of this algorithm, which is stored with each record. If a release changes the algorithm, it increases the
 number, and compares older records by their version."""
 
+KEYED_SCHEME = 101
+"""A fingerprint of scheme 1 after ``EncryptionKey.key_fingerprint``."""
+
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
 """Migration 0002 marks with these what it has converted. ``compat/records`` has the rules of such records."""
 

@@ -136,3 +136,8 @@ class Progress:
 def has_answered(step: Mapping[str, Any]) -> bool:
     """Return whether the other system has answered a call, given as it is stored."""
     return bool(step.get("done")) or step.get("result") == RESULT_NOT_STORABLE
+
+
+def outline_of(step: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the document of a step without its result. It has "types", so that a worker of format 2 refuses it."""
+    return {**step, "result": RESULT_NOT_STORABLE if has_answered(step) and not step["done"] else None, "types": []}

@@ -22,8 +22,10 @@ from ..conf import current
 from ..core.pasted import read_reference
 from ..core.states import State
 from ..core.wording import visible
+from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
 from ..recovery import display, finding
+from ..storage.contents import read_response
 from . import reports
 from .reports import Options, Output
 
@@ -77,7 +79,12 @@ def run(output: Output, options: Options) -> None:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if options["body"]:
             found = IdempotencyKey.objects.using(alias).filter(pk__in=[record.pk for record in report.records])
-            report.bodies = dict(found.values_list("pk", "response_body"))
+            rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
+            for pk, status, headers, body in rows:
+                try:
+                    report.bodies[pk] = read_response(pk, status, headers or (), body).body
+                except CannotDecrypt as error:
+                    report.error = f"the body of {pk} cannot be read: {error}"
 
     found = reports.report_each(options, ShowReport, find)
     lines = (line for report in found for record in report.records for line in _describe(report, record))

@@ -11,8 +11,11 @@ from uuid import UUID
 from django.conf import settings
 
 from ..core.errors import StoreUnavailable
+from ..core.fingerprint import KEYED_SCHEME
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
+from ..encryption import CannotDecrypt, require_key
+from .contents import read_progress, read_response
 
 logger = logging.getLogger("django_idempotency")
 
@@ -229,26 +232,29 @@ COLUMNS = (
 def record_from(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
     """Make a record from the ``COLUMNS`` of a row.
 
-    :raises StoreUnavailable: another version of the package has written it.
+    :raises StoreUnavailable: another version of the package has written it, or it cannot be decrypted.
     """
     try:
         return _read_record(columns, lease_left, age)
+    except CannotDecrypt as error:
+        raise StoreUnavailable(str(error)) from error
     except (LookupError, TypeError, ValueError) as error:
         raise StoreUnavailable(f"{columns['id']} was written by another version of the package") from error
 
 
 def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
+    if columns["fingerprint_scheme"] == KEYED_SCHEME:
+        require_key(bytes(columns["fingerprint"]))  # Even if nothing is encrypted yet: no take-over, and no release.
     response = None
     if columns["state"] == State.SEALED.value:
         headers, body = columns["response_headers"], columns["response_body"]
-        response = RecordedResponse(
-            status=columns["response_status"],
-            headers=tuple((name, value) for name, value in headers),
-            body=None if body is None else bytes(body),
-        )
+        response = read_response(columns["id"], columns["response_status"], headers, body)
     progress = None
     if columns["steps"] is not None:
-        progress = Progress.from_documents(columns["operation"], columns["parameters"], columns["steps"])
+        progress = Progress.from_documents(
+            columns["operation"],
+            *read_progress(columns["id"], columns["operation"], columns["parameters"], columns["steps"]),
+        )
     return Record(
         id=columns["id"],
         scope=columns["scope"],

@@ -30,6 +30,7 @@ from ..core.states import (
 from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
+from .contents import write_progress, write_response
 from .schema import refuse_format_1
 
 
@@ -136,9 +137,7 @@ class PortableStore:
                 lease_expires_at=None,
                 sealed_at=now,
                 expires_at=now + timedelta(seconds=retention),
-                response_status=response.status,
-                response_headers=[list(pair) for pair in response.headers],
-                response_body=response.body,
+                **_response_columns(id, response),
                 parameters=None,
                 steps=None,
                 held_reason=None,
@@ -169,8 +168,7 @@ class PortableStore:
             held_reason=Case(When(stands_still, then="held_reason")),
             held_at=Case(When(stands_still, then="held_at")),
             operation=progress.operation,
-            parameters=progress.parameters_document(),
-            steps=progress.steps_document(),
+            **dict(zip(("parameters", "steps"), write_progress(id, progress), strict=True)),
             recovery_point=progress.recovery_point,
             sweep_after=None,
             stale_after=stale_after,
@@ -262,6 +260,12 @@ class PortableStore:
 
 # How many claims a sweeper may lose to rivals before it gives up for this round.
 _TRIES = 20
+
+
+def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]:
+    # Not as variables of the seal, which an error report would show.
+    headers, body = write_response(id, response)
+    return {"response_status": response.status, "response_headers": list(headers), "response_body": body}
 
 
 def _one_more(column: str) -> Least:

@@ -33,6 +33,7 @@ from ..core.states import (
 from ..internals.django.db import count_savepoints, takes_several, wrappers_of
 from ..internals.psycopg import awaits_begin, execute_with_begin
 from .base import NEVER, as_kept, record_from, skip_unreadable
+from .contents import write_progress, write_response
 from .errors import JUST_MOVING, sqlstate, transient_cause
 from .round_trips import execute_second, may_send_commit, stopped_before_commit
 
@@ -240,8 +241,7 @@ class PostgresStore:
             id,
             owner_token,
             progress.operation,
-            json.dumps(progress.parameters_document()),
-            json.dumps(progress.steps_document()),
+            *map(json.dumps, write_progress(id, progress)),
             progress.recovery_point,
             lease,
             stale_after,
@@ -354,7 +354,8 @@ def _milliseconds(seconds: float) -> int:
 
 
 def _seal_arguments(id: UUID, owner_token: UUID, response: RecordedResponse) -> tuple[Any, ...]:
-    return id.hex, owner_token.hex, f"{response.status:d}", json.dumps(response.headers), response.body
+    headers, body = write_response(id, response)
+    return id.hex, owner_token.hex, f"{response.status:d}", json.dumps(headers), body
 
 
 @lru_cache

@@ -1,0 +1,26 @@
+"""The response and the steps of a key, as far as they can be decrypted. Pages also open while a key is missing."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from ..core.states import RecordedResponse
+from ..encryption import CannotDecrypt
+from ..storage.contents import read_progress, read_response
+
+
+def response_of(key: Any) -> RecordedResponse:
+    """Return the response, or only its status."""
+    with suppress(CannotDecrypt):
+        return read_response(key.pk, key.response_status, key.response_headers or (), key.response_body)
+    return RecordedResponse(key.response_status, (), None)
+
+
+def steps_of(key: Any) -> Any:
+    """Return the documents of the steps, or only their outlines."""
+    if not key.steps:
+        return []
+    with suppress(CannotDecrypt):
+        return read_progress(key.pk, key.operation, key.parameters, key.steps)[1]
+    return key.steps

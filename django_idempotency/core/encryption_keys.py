@@ -1,0 +1,27 @@
+"""An encryption key, and what is derived from it. The derivations are part of the stored format."""
+
+from __future__ import annotations
+
+import hmac
+
+ID_SIZE = 8
+
+
+class EncryptionKey:
+    """One entry of ENCRYPTION_KEYS. Its repr does not show the secret."""
+
+    def __init__(self, secret: str) -> None:
+        self._secret = secret.encode(errors="surrogatepass")
+        self.id = self._derive(b"id")[:ID_SIZE]
+        """Stored with all that this key has made, so that a missing key is told from a changed request."""
+
+    def key_fingerprint(self, fingerprint: bytes) -> bytes:
+        """Return 32 bytes that begin with the id, and against which nobody can test a guess without the secret."""
+        return self.id + self._derive(b"fingerprint:" + fingerprint)[ID_SIZE:]
+
+    def derive_cipher_key(self, salt: bytes) -> bytes:
+        """Return the AES key of one value. With random nonces, a single key would be safe for only 2**32 values."""
+        return self._derive(b"cipher:" + salt)
+
+    def _derive(self, purpose: bytes) -> bytes:
+        return hmac.digest(self._secret, b"django_idempotency:" + purpose, "sha256")

@@ -1,0 +1,73 @@
+"""Encrypt values with AES-256-GCM under the setting ENCRYPTION_KEYS.
+
+An encrypted value consists of a mark, the id of its key, a salt, a nonce, and the ciphertext with its tag.
+"""
+
+from __future__ import annotations
+
+import os
+from struct import Struct
+
+from .conf import current
+from .core.encryption_keys import ID_SIZE, EncryptionKey
+from .core.errors import LoggableError
+
+_MARK = b"\0enc1"
+_SALT_SIZE, _NONCE_SIZE = 16, 12
+_HEAD = Struct(f"{len(_MARK)}s{ID_SIZE}s{_SALT_SIZE}s{_NONCE_SIZE}s")
+_DAMAGED = "an encrypted value was changed, or belongs to another record; restore its row from a backup"
+
+
+class CannotDecrypt(LoggableError):
+    """The encryption key of a stored value is not listed, or the value is damaged."""
+
+
+def encrypt(data: bytes, *, bound_to: str) -> bytes:
+    """Return ``data`` encrypted under the first key, or as it is if the setting is off.
+
+    :param bound_to: names the place of the value. It cannot be decrypted for any other.
+    """
+    if not (keys := current().ENCRYPTION_KEYS):
+        return data
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    salt, nonce = os.urandom(_SALT_SIZE), os.urandom(_NONCE_SIZE)
+    head = _HEAD.pack(_MARK, keys[0].id, salt, nonce)
+    return head + AESGCM(keys[0].derive_cipher_key(salt)).encrypt(nonce, data, head + bound_to.encode())
+
+
+def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
+    """Return what :func:`encrypt` has got.
+
+    :param may_be_plain: return a value without the mark as it is. No text or JSON begins with the mark.
+    :raises CannotDecrypt: its key is missing, or it is damaged.
+    """
+    is_marked = data.startswith(_MARK)
+    if may_be_plain and not is_marked:
+        return data
+    if not is_marked or len(data) < _HEAD.size:
+        raise CannotDecrypt(_DAMAGED)
+    head, ciphertext = data[: _HEAD.size], data[_HEAD.size :]
+    _, key_id, salt, nonce = _HEAD.unpack(head)
+    key = require_key(key_id)  # Before the imports: a process without keys may lack the library.
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    try:
+        return AESGCM(key.derive_cipher_key(salt)).decrypt(nonce, ciphertext, head + bound_to.encode())
+    except InvalidTag:
+        raise CannotDecrypt(_DAMAGED) from None
+
+
+def require_key(made: bytes) -> EncryptionKey:
+    """Return the listed key with whose id ``made`` begins, as a keyed fingerprint does.
+
+    :raises CannotDecrypt: there is none.
+    """
+    keys: tuple[EncryptionKey, ...] = current().ENCRYPTION_KEYS or ()
+    for key in keys:
+        if made.startswith(key.id):
+            return key
+    raise CannotDecrypt(
+        f"the encryption key with the id {made[:ID_SIZE].hex()} is missing; add it to IDEMPOTENCY['ENCRYPTION_KEYS']"
+    )

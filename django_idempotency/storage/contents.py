@@ -1,0 +1,74 @@
+"""The columns that hold the data of a project. Each store writes and reads them here, encrypted or plain.
+
+An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker of format 2 fails to read
+such headers, and the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode, b64encode
+from typing import Any
+from uuid import UUID
+
+from ..conf import current
+from ..core.progress import Progress, outline_of
+from ..core.states import RecordedResponse
+from ..encryption import decrypt, encrypt
+
+
+def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | None]:
+    """Return the columns ``response_headers`` and ``response_body``."""
+    if not current().ENCRYPTION_KEYS:
+        return response.headers, response.body
+    place = f"{id} {response.status:d}"
+    body = None if response.body is None else encrypt(response.body, bound_to=f"{place} body")
+    return _encrypt_json(response.headers, f"{place} headers"), body
+
+
+def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview | None) -> RecordedResponse:
+    """:raises CannotDecrypt: its key is missing, or it is damaged."""
+    body = None if body is None else bytes(body)
+    if _is_encrypted(headers):  # The body cannot tell: a plain one may consist of any bytes.
+        place = f"{id} {status:d}"
+        headers = _decrypt_json(headers, f"{place} headers")
+        body = None if body is None else decrypt(body, bound_to=f"{place} body", may_be_plain=False)
+    return RecordedResponse(status, tuple((name, value) for name, value in headers), body)
+
+
+def write_progress(id: UUID, progress: Progress) -> tuple[Any, Any]:
+    """Return the columns ``parameters`` and ``steps``.
+
+    Encrypted, the first has all of the progress, so that no step can be changed or removed. The second has an outline
+    of each step: SQL counts them, and operators see them without a key.
+    """
+    if not current().ENCRYPTION_KEYS:
+        return progress.parameters_document(), progress.steps_document()
+    steps = progress.steps_document()
+    whole = _encrypt_json([progress.parameters_document(), steps], f"{id} progress {progress.operation}")
+    return whole, [outline_of(step) for step in steps]
+
+
+def read_progress(id: UUID, operation: str, parameters: Any, steps: Any) -> tuple[Any, Any]:
+    """Return the documents of the parameters and the steps.
+
+    :raises CannotDecrypt: their key is missing, or they are damaged.
+    """
+    if _is_encrypted(parameters):
+        parameters, steps = _decrypt_json(parameters, f"{id} progress {operation}")
+    return parameters, steps
+
+
+def _is_encrypted(column: Any) -> bool:
+    match column:
+        case [{"encrypted": _}]:
+            return True
+    return False
+
+
+def _encrypt_json(document: Any, place: str) -> Any:
+    return [{"encrypted": b64encode(encrypt(json.dumps(document).encode(), bound_to=place)).decode()}]
+
+
+def _decrypt_json(column: Any, place: str) -> Any:
+    return json.loads(decrypt(b64decode(column[0]["encrypted"]), bound_to=place, may_be_plain=False))
