@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import logging
+import sys
 from uuid import UUID
 
 from django.dispatch import Signal
 
+from . import tracing
 from .core.request_outcomes import RequestOutcome
 
 logger = logging.getLogger("django_idempotency")
@@ -34,6 +36,8 @@ def report(
     using: str | None = None,
     age: float | None = None,
 ) -> None:
+    if tracing.API in sys.modules:
+        tracing.trace_outcome(outcome, endpoint, record_id)
     try:
         counted.send_robust(
             outcome, outcome=outcome, endpoint=endpoint, route=endpoint, record_id=record_id, using=using, age=age

@@ -1,0 +1,121 @@
+"""Pass between asynchronous code and the synchronous code that claims and seals a key.
+
+Claim, effect and seal share a transaction, so they need the same connection, and each thread has its own. Django runs
+the synchronous code of a request, such as its queries, in one thread. The claim and the seal run there too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack
+from contextvars import ContextVar, copy_context
+from inspect import isawaitable
+from typing import Any, ParamSpec, TypeVar
+
+from asgiref.sync import async_to_sync, sync_to_async
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .internals.asgiref import shield_coroutines
+
+__all__ = ["acall"]
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+_of_thread: ContextVar[Sequence[BaseDatabaseWrapper]] = ContextVar("connections_of_thread", default=())
+"""The connections of the thread that waits for asynchronous code."""
+
+
+async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    """Await an operation or a synchronous ``@once`` function. A cancellation waits until it has ended."""
+    result: _T = await to_async(lambda: awaited(function(*args, **kwargs)))()
+    return result
+
+
+def awaited(result: Any) -> Any:
+    """Return what a function of the project has returned, after awaiting it if it is awaitable.
+
+    Only the result shows that: a lambda or a decorator hides that a function is asynchronous.
+    """
+    while isawaitable(result):
+        shield_coroutines()
+        result = to_sync(lambda awaitable: awaitable)(result)
+    return result
+
+
+def to_sync(function: Callable[..., Awaitable[_T]]) -> Callable[..., _T]:
+    """Return a function that runs ``function`` in the event loop, while its thread serves the queries."""
+
+    async def run(of_thread: Sequence[BaseDatabaseWrapper], /, *args: Any, **kwargs: Any) -> _T:
+        watch = _watch_event_loop(of_thread)
+        try:
+            return await function(*args, **kwargs)
+        finally:
+            watch.close()  # Not by "with", which a frozen exception cannot pass.
+
+    def wait(*args: Any, **kwargs: Any) -> _T:
+        # Without this variable, Django itself refuses queries in the event loop.
+        of_thread = connections.all() if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE") else []
+        # Anew each time: before asgiref 3.12, it keeps the event loop of another request, which ends under WSGI.
+        return async_to_sync(run)(of_thread, *args, **kwargs)
+
+    return wait
+
+
+def _watch_event_loop(of_thread: Sequence[BaseDatabaseWrapper]) -> ExitStack:
+    """Refuse the queries of this request on the connections of the event loop, which other requests may share."""
+    watch = ExitStack()
+    watch.callback(_of_thread.reset, _of_thread.set(of_thread))
+    for connection in of_thread:
+        watch.enter_context(connections[connection.alias].execute_wrapper(_refuse_beside_transaction))
+    return watch
+
+
+def _refuse_beside_transaction(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
+    """:raises SynchronousOnlyOperation: each retry would commit the query again, or it would wait for the view."""
+    if any(each.in_atomic_block and each.alias == context["connection"].alias for each in _of_thread.get()):
+        raise SynchronousOnlyOperation(
+            "This query would run outside the transaction of the idempotency key, because the event loop has its own "
+            "connection. DJANGO_ALLOW_ASYNC_UNSAFE does not change that. Await the query, or use sync_to_async()."
+        )
+    return execute(sql, params, many, context)
+
+
+def to_async(function: Callable[..., _T]) -> Callable[..., Awaitable[_T]]:
+    """Return a function that runs ``function`` in the thread for queries, and always to its end.
+
+    If a client hangs up, Django cancels the request. That must not end the view halfway, nor the thread that it needs.
+    """
+    in_thread = sync_to_async(function)
+
+    async def to_the_end(*args: Any, **kwargs: Any) -> _T:
+        context = copy_context()  # Reports of errors would show the values of a dict, such as an API key.
+
+        async def run() -> _T:
+            nonlocal context
+            try:
+                return await in_thread(*args, **kwargs)
+            finally:
+                context = copy_context()
+
+        task = asyncio.ensure_future(run())
+        cancelled = None
+        while not task.done():
+            try:
+                await asyncio.wait([task])
+            except asyncio.CancelledError as error:
+                cancelled = error
+        # The task had its own context. A middleware or an error page may read what the view set, such as the language.
+        for variable in context:
+            variable.set(context[variable])
+        # An error of the view comes before the cancellation, so that Django logs it.
+        result = task.result()
+        if cancelled is not None:
+            raise cancelled
+        return result
+
+    return to_the_end
