@@ -15,6 +15,7 @@ from uuid import UUID
 from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
+from .awaiting import awaited, to_async
 from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .claims.transactions import RequestTransactions
@@ -61,7 +62,7 @@ def once(
     """Let a function take effect once for each key. A repeated call returns the recorded result.
 
     Put it directly above ``def`` or ``@operation(...)``, and below the decorator of a task. If the function raises an
-    exception, its writes are rolled back and the key is free.
+    exception, its writes are rolled back and the key is free. An ``async def`` function is awaited as before.
 
     :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
         arguments by name. A key is any text that is not empty.
@@ -116,6 +117,9 @@ def once(
                 resolved = _join_caller(resolved, request.scope)
             return work.unpack(run_under_key(request, resolved, lambda: work.act(bound)))
 
+        if iscoroutinefunction(function):
+            # Without once_policy, so that IdempotentTask refuses it: Celery would never await it.
+            return wraps(function)(to_async(protected))
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
         protected.once_policy = policy  # type: ignore[attr-defined]
@@ -179,10 +183,9 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
             "below the decorator of a task."
         )
     path = f"{function.__module__}.{function.__qualname__}"
-    if iscoroutinefunction(function) or isgeneratorfunction(function) or isasyncgenfunction(function):
+    if isgeneratorfunction(function) or isasyncgenfunction(function):
         raise TypeError(
-            f"@once cannot protect {path}, which returns before it has run. Decorate a synchronous function, and call "
-            "it in asynchronous code by sync_to_async."
+            f"@once cannot protect {path}, which returns before it has run. Return a list instead of yielding."
         )
     if foreign := fields.keys() & FIELDS_OF_A_VIEW - {"mode"}:
         raise PolicyError(f"@once: {', '.join(sorted(foreign))} is for the policy of a view.")
@@ -191,7 +194,7 @@ def _read_function(function: Any, fields: dict[str, Any]) -> _Work:
         raise PolicyError("@once: mode=PHASED is for operations. Put @once directly above @operation, without a mode.")
 
     def act(bound: BoundArguments) -> Answer:
-        result = function(*bound.args, **bound.kwargs)
+        result = awaited(function(*bound.args, **bound.kwargs))
         hit_failpoint("after_effect")
         return Answer(200, as_stored(result, f"the result of {path}", in_order=False))
 

@@ -7,19 +7,24 @@ from .keys import framed_digest, uuid8
 _PURPOSE = "django-idempotency derived key 1"
 
 
-def derive_key(scope: str, key: str, step: str, *, hexadecimal: bool = False) -> str:
+def derive_key(scope: str, key: str, step: str, *, hexadecimal: bool = False, namespace: str | None = None) -> str:
     """Return the key under which ``step`` of the intent (``scope``, ``key``) is sent to another system.
 
     It is the SHA-256 over purpose, scope, key and step, each in UTF-8 and preceded by its length as eight bytes, big
     end first. By default, return its first 16 bytes as a UUID of version 8 (RFC 9562, section 5.8) whose byte 8 is odd.
 
     :param hexadecimal: return all 32 bytes as 64 digits.
+    :param namespace: a fifth part, after the step. The setting DERIVED_KEY_NAMESPACE is not read: without a record, a
+        change of it would give a retry another key.
     :raises ValueError: a part is empty, so two steps could share a key by accident.
     """
-    for name, part in (("scope", scope), ("key", key), ("step", step)):
+    parts = {"scope": scope, "key": key, "step": step}
+    if namespace is not None:
+        parts["namespace"] = namespace
+    for name, part in parts.items():
         if not part:
             raise ValueError(f"A derived key needs a {name} that is not empty.")
-    digest = framed_digest(_PURPOSE, scope, key, step)
+    digest = framed_digest(_PURPOSE, *parts.values())
     if hexadecimal:
         return digest.hex()
     return str(uuid8(digest))

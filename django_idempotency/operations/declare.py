@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import update_wrapper
 from typing import Any
 
+from asgiref.sync import iscoroutinefunction
+
+from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..claims.claiming import database_for
 from ..claims.phased import PhasedClaim
 from ..conf import current
-from ..core.operations import Definition, Resolver, register
+from ..core.operations import Definition, Resolution, register
 from ..core.policy import (
     IdempotencyPolicy,
     PolicyError,
@@ -21,7 +24,7 @@ from ..core.policy import (
     duration,
     text as check_text,
 )
-from ..core.states import IdempotencyMode
+from ..core.states import IdempotencyMode, Record
 from .answers import Answer, MisusedOperation
 from .run import run
 from .terms import agree
@@ -81,7 +84,7 @@ def operation(
     name: str,
     *,
     downstream_takes_keys: bool = False,
-    resolver: Resolver | None = None,
+    resolver: Callable[[Record], Resolution | Awaitable[Resolution]] | None = None,
     void: Callable[..., Any] | None = None,
     call_timeout: timedelta = timedelta(seconds=10),
     downstream_retention: timedelta = timedelta(hours=24),
@@ -117,11 +120,18 @@ def operation(
         "stale_after": 2 * call_timeout if stale_after is None else stale_after,
     }
     _check(name, options, fields)
+    if resolver is not None:
+        options["resolver"] = lambda record: awaited(resolver(record))
     policy = build_policy(None, {**fields, "mode": IdempotencyMode.PHASED})
 
     def declare(function: Callable[..., Answer]) -> Operation:
         if isinstance(function, Operation):
             raise PolicyError(f"@operation({name!r}): {function.definition.name!r} is an operation already.")
+        if iscoroutinefunction(function) or iscoroutinefunction(void):
+            raise PolicyError(
+                f"@operation({name!r}): write the operation and its void with def, not async def. The functions of its "
+                "steps may be asynchronous, and asynchronous code runs it by await acall(operation, ...)."
+            )
         definition = Definition(name=name, function=function, policy=policy, **options)
         register(definition)
         return Operation(definition)

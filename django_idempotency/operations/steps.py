@@ -10,12 +10,15 @@ import logging
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from copy import deepcopy
 from dataclasses import replace
+from inspect import iscoroutine
 from typing import Any
 
 from django.db import connections, transaction
 
+from ..awaiting import awaited
 from ..claims.blocks import Block
 from ..claims.claim import is_rolled_back
 from ..claims.hooks import isolate_hooks, run_dropped_hooks
@@ -35,6 +38,7 @@ from ..internals.django import db
 from ..internals.django.db import within_test_case
 from ..storage.errors import is_out_of_reach
 from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit
+from ..tracing import trace_step
 from .answers import (
     Answer,
     CallInTransaction,
@@ -47,6 +51,7 @@ from .answers import (
     pack_response,
     read_body,
 )
+from .terms import NAMESPACE
 
 logger = logging.getLogger("django_idempotency")
 
@@ -78,11 +83,12 @@ class Op:
         row, recorded = self._claim.row, self._progress.step(step)
         if recorded is not None and recorded.key is not None:
             return recorded.key
-        if row.fingerprint_scheme == SCHEME_OF_FORMAT_1:
+        namespace = self._progress.terms.get(NAMESPACE)
+        if namespace is None and row.fingerprint_scheme == SCHEME_OF_FORMAT_1:
             from ..compat.records.rules import derive_key_of_format_1
 
             return derive_key_of_format_1(row.scope, row.key, step)
-        return derive_key(row.scope, row.key, step)
+        return derive_key(row.scope, row.key, step, namespace=namespace)
 
     def phase(self, name: str, fn: Callable[[], Any]) -> Any:
         """Run ``fn`` in a transaction that commits together with its result.
@@ -91,7 +97,15 @@ class Op:
         :raises NotStorable: the result cannot be stored. Nothing is committed.
         :raises LeaseLost: another attempt owns the key, or the database has lost a phase. Nothing is committed.
         """
-        return self._end(self._begin(name, StepKind.PHASE) or self._commit_phase(name, fn))
+        step = self._begin(name, StepKind.PHASE)
+        if step is None:
+            _require_function(fn, f"op.phase({name!r})")
+            with self._trace("phase", name):
+                step = self._commit_phase(name, fn)
+        return self._end(step)
+
+    def _trace(self, kind: str, name: str) -> AbstractContextManager[None, None]:
+        return trace_step(self._definition.name, kind, name, self._claim.row.id)
 
     def _commit_phase(self, name: str, fn: Callable[[], Any]) -> Step:
         hit_failpoint("before_phase", name)
@@ -105,7 +119,7 @@ class Op:
         return step
 
     def _run_in_transaction(self, fn: Callable[[], Any]) -> Any:
-        result = fn()
+        result = awaited(fn())
         self._require_intact()  # On another connection, the record of the step would commit without its effect.
         return result
 
@@ -118,14 +132,16 @@ class Op:
 
         :param fn: ``callable(key) -> result``. It sends the derived key with the request. If the answer is definitive,
             it returns the result or raises :class:`Declined`. Any other exception means that the outcome is unknown,
-            and the key is held.
+            and the key is held. It may be asynchronous.
         :raises Declined: the other system refused, now or in an earlier run.
         :raises OutcomeUnknown: the other system may or may not have acted.
         :raises CallInTransaction: a transaction is open.
         """
         step = self._begin(name, StepKind.CALL)
         if step is None or not step.done:
-            step = self._send(name, fn, step)
+            _require_function(fn, f"op.call({name!r})")
+            with self._trace("call", name):
+                step = self._send(name, fn, step)
         result = self._end(step)
         if step.declined:
             raise Declined(result)
@@ -137,7 +153,7 @@ class Op:
         hit_failpoint("before_call", name)
         declined = False
         try:
-            result = fn(str(step.key))
+            result = awaited(fn(str(step.key)))
         except Declined as decline:
             declined, result = True, decline.result
         except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
@@ -198,7 +214,11 @@ class Op:
                 f"op.finish(status={status}): each retry would get this status, so it must be from 200 to 499."
             )
         _check_headers(headers)
-        with self._committing("op.finish", lambda record: record.state is State.SEALED):
+        _require_function(fn, "op.finish")
+        with (
+            self._trace("finish", "finish"),
+            self._committing("op.finish", lambda record: record.state is State.SEALED),
+        ):
             # In an Answer, because reports of errors would show the result in a variable of its own.
             answer = Answer(status, as_stored(self._run_in_transaction(fn), "the result of finish", in_order=False))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
@@ -240,7 +260,10 @@ class Op:
         :raises OutcomeUnknown: a call has no answer yet.
         """
         if threading.get_ident() != self._claim.thread:
-            raise MisusedOperation(f"{what} in another thread: all steps of an operation must run in one thread.")
+            raise MisusedOperation(
+                f"{what} in another thread: all steps of an operation must run in one thread. "
+                "In asynchronous code, use await acall(operation, ...) from django_idempotency.awaiting."
+            )
         if self._claim.sealed is not None:
             raise MisusedOperation(f"{what} after op.finish.")
         if self._claim.unconfirmed is not None:
@@ -367,6 +390,14 @@ class Op:
 
 _LONGEST_NAME = 255  # the length of the column
 _HEADER_VALUE = re.compile(r"[^\r\n\0\ud800-\udfff]*")
+
+
+def _require_function(fn: object, what: str) -> None:
+    """Refuse what cannot be called, before the record says that it may have been sent."""
+    if not callable(fn):
+        if iscoroutine(fn):
+            fn.close()
+        raise MisusedOperation(f"{what} takes a function, not {type(fn).__name__}. Put the expression into a lambda.")
 
 
 def _check_headers(headers: object) -> None:

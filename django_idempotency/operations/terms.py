@@ -12,6 +12,9 @@ from ..core.policy import BodyCodec, IdempotencyPolicy, ResolvedPolicy
 
 _TERMS = ("retention", "max_response_bytes", "body_codec")
 
+NAMESPACE = "namespace"
+"""The term that keeps the namespace of derived keys. A worker of format 2 resumes no operation that has terms."""
+
 
 def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
     """Return the policy of the view, with the terms of the operation wherever the view has those of the settings."""
@@ -32,7 +35,10 @@ def note_terms(agreed: ResolvedPolicy, operation: ResolvedPolicy) -> dict[str, A
         "max_response_bytes": agreed.max_response_bytes,
         "body_codec": "view",
     }
-    return {name: notes[name] for name in _TERMS if getattr(agreed, name) != getattr(operation, name)}
+    terms = {name: notes[name] for name in _TERMS if getattr(agreed, name) != getattr(operation, name)}
+    if namespace := current().DERIVED_KEY_NAMESPACE:
+        terms[NAMESPACE] = namespace
+    return terms
 
 
 def restore_terms(operation: ResolvedPolicy, noted: Mapping[str, Any], codec: BodyCodec | None) -> ResolvedPolicy:
@@ -40,7 +46,7 @@ def restore_terms(operation: ResolvedPolicy, noted: Mapping[str, Any], codec: Bo
 
     :param codec: that of the view. If it is needed and unknown, no body is stored, because it may be a secret.
     """
-    terms = dict(noted)
+    terms = {name: value for name, value in noted.items() if name != NAMESPACE}
     if "retention" in terms:
         terms["retention"] = min(timedelta(seconds=terms["retention"]), current().MAX_RETENTION)
     if "body_codec" in terms:

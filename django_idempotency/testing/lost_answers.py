@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
 from ..core.operations import registry
@@ -58,7 +59,7 @@ class LostAnswers:
             return fn(key)
         effects, outside, refusal = self._effects(), self._outside(), None
         try:
-            answer = fn(key)
+            answer = awaited(fn(key))
         except Declined as declined:
             answer, refusal = declined.result, declined
         has_effect = self._effects() > effects

@@ -26,7 +26,7 @@ def invoice_again(order):
 
 
 async def awaited(order):
-    return order
+    yield order
 
 
 def yielded(order):
@@ -79,10 +79,10 @@ def test_delivery_data_is_no_key():
         (shared_task(invoice), "directly above def, below the decorator of a task"),
         (type("Invoice", (), {}), "directly above def"),
         (staticmethod(invoice), "directly above def"),
-        (awaited, "Decorate a synchronous function"),
-        (yielded, "Decorate a synchronous function"),
+        (awaited, "Return a list"),
+        (yielded, "Return a list"),
     ],
-    ids=["a task", "a class", "a static method", "a coroutine", "a generator"],
+    ids=["a task", "a class", "a static method", "an asynchronous generator", "a generator"],
 )
 def test_what_is_no_function_that_runs_when_it_is_called(wrong, instead):
     with pytest.raises(TypeError, match=instead):
