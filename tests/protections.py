@@ -68,7 +68,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         ),
     ),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
-    "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint != own and", "if False and"),),
+    "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
     "principal in the scope": (
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
     ),

@@ -227,3 +227,29 @@ def test_the_schema_of_a_later_version_gets_503_and_is_named_in_the_log(folder):
             worker.ask("execute", statement=statement)
         assert (worker.ask("post", **case)["status"], runs(worker, "later")) == (503, 1)
         assert "A later version of the package has changed the tables (0099_x)" in worker.log.read_text()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("begun", ["encrypted", "plain"])
+def test_format_2_refuses_what_is_advanced_or_sealed_encrypted(release, folder, monkeypatch, begun):
+    case = cases.request("secret", "/drf/phased/")
+    with scratch_database(folder) as database, running(release(2), database, folder) as old:
+        monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
+        with running(ROOT, database, folder) as new:
+            new.ask("install")
+            (old if begun == "plain" else new).ask("post_and_die", step="authorise", **case)
+            new.ask("age_claims")
+            new.ask("post_and_die", step="capture", **case)
+            new.ask("age_claims")
+            effects = new.ask("effects_of", key="secret")
+            assert len(effects["capture"]) == 1
+            assert old.ask("post", **case)["status"] == 503
+            old.ask("sweep")
+            assert (old.ask("in_flight"), old.ask("effects_of", key="secret")) == (["secret"], effects)
+
+            new.ask("age_claims")
+            answer = new.ask("post", **case)
+            effects = new.ask("effects_of", key="secret")
+            assert (answer["status"], old.ask("post", **case)["status"]) == (201, 503)
+            assert new.ask("post", **case) == replay_of(answer)
+            assert new.ask("effects_of", key="secret") == effects

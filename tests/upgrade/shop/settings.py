@@ -6,7 +6,9 @@ SECRET_KEY = "only-for-tests"
 ALLOWED_HOSTS = ["testserver"]
 DATABASES = {"default": json.loads(os.environ["SHOP_DATABASE"])}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-IDEMPOTENCY = {"TOMBSTONES": timedelta(days=30)} if "SHOP_TOMBSTONES" in os.environ else {}
+IDEMPOTENCY: dict[str, object] = {"TOMBSTONES": timedelta(days=30)} if "SHOP_TOMBSTONES" in os.environ else {}
+if "SHOP_ENCRYPTION_KEYS" in os.environ:
+    IDEMPOTENCY["ENCRYPTION_KEYS"] = os.environ["SHOP_ENCRYPTION_KEYS"]
 IDEMPOTENCY_FORMAT_1_USERS = {"TokenUser": "shop.urls.TokenUser"}
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency", "shop"]
 MIDDLEWARE = [
