@@ -78,6 +78,8 @@ class IdempotencyPolicy:
         record, instead of running it as new. The client sends the time in the header that the setting FIRST_SENT_HEADER
         names, or in its key.
     :param trust_uuid7: if the key is a UUID of version 7, take its time for when the request was first sent.
+    :param compact: in a generic view of the REST framework, record the id of the object instead of the body. A replay
+        shows the object as it is then. Other views, and those in PHASED mode, record as usual.
     """
 
     required: bool | None = None
@@ -97,6 +99,7 @@ class IdempotencyPolicy:
     body_codec: BodyCodec | None = None
     refuse_late: bool | None = None
     trust_uuid7: bool | None = None
+    compact: bool | None = None
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
@@ -190,6 +193,7 @@ class ResolvedPolicy:
     body_codec: BodyCodec | None
     refuse_late: bool
     trust_uuid7: bool
+    compact: bool | None = None
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -345,4 +349,5 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "body_codec": _instance(BodyCodec),
     "refuse_late": boolean,
     "trust_uuid7": boolean,
+    "compact": boolean,
 }

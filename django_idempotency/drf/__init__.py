@@ -2,5 +2,6 @@
 
 from .decorator import idempotent
 from .mixin import IdempotencyMixin
+from .preconditions import PreconditionMixin
 
-__all__ = ["IdempotencyMixin", "idempotent"]
+__all__ = ["IdempotencyMixin", "PreconditionMixin", "idempotent"]

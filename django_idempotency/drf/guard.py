@@ -37,6 +37,7 @@ from ..http.way import Door
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_out_of_reach
+from .compact import with_compact_records
 from .hooks import Hooks, read_view_content
 from .policies import actions_of, find_plan
 from .responses import (
@@ -46,7 +47,7 @@ from .responses import (
     finalize_plainly,
     make_placeholder,
     put_result,
-    render_refusal,
+    render_as_view,
     represent_page,
 )
 
@@ -239,7 +240,7 @@ class Guard(Door):
         else:
             self.seen, self._unusual_handler = request, _name_if_unusual(self._view, request, method, handler)
             try:
-                self._replacement = self.enter(plan)
+                self._replacement = self.enter(with_compact_records(plan, self._view) if plan.policy.compact else plan)
             except Exception as error:
                 # With this traceback, which would grow each time that the error is raised again.
                 self._failure = partial(error.with_traceback, error.__traceback__)
@@ -324,7 +325,7 @@ class Guard(Door):
 
     def _render_refusal(self, error: IdempotencyError) -> HttpResponse:
         response = self._view.get_idempotency_error_response(error)
-        render_refusal(response, self._view)
+        render_as_view(response, self._view)
         return response
 
 

@@ -105,15 +105,15 @@ def represent_page(response: Any, view: APIView) -> HttpResponse:
     return result
 
 
-def render_refusal(refusal: HttpResponse, view: APIView) -> None:
-    """Render the response of an override of ``get_idempotency_error_response``, as a view would."""
-    if isinstance(refusal, Response) and not refusal.is_rendered:
-        response = cast("Any", refusal)
+def render_as_view(made: HttpResponse, view: APIView) -> None:
+    """Render a response that no handler has returned, such as a refusal, as the view would."""
+    if isinstance(made, Response) and not made.is_rendered:
+        response = cast("Any", made)
         renderer = _find_data_renderer(getattr(view.request, "accepted_renderer", None), view)
         response.accepted_renderer, response.accepted_media_type = renderer, renderer.media_type
         response.renderer_context = view.get_renderer_context()
-    if isinstance(refusal, SimpleTemplateResponse):
-        refusal.render()
+    if isinstance(made, SimpleTemplateResponse):
+        made.render()
 
 
 def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRenderer:

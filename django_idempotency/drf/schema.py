@@ -13,6 +13,7 @@ from rest_framework.schemas.inspectors import ViewInspector
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..http.openapi import PROBLEM, with_contract
+from .hooks import Hooks
 from .policies import actions_of, find_plan
 
 if TYPE_CHECKING:
@@ -83,6 +84,8 @@ class _ContractSchema(_Base):
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
+        if operation is not None and (describe := getattr(self.view, "describe_preconditions", None)):
+            operation = describe(operation, method)
         if operation is not None and not current().OBSERVE_ONLY and (policy := self._find_policy(method)) is not None:
             return with_contract(operation, policy, _register_problem(registry))
         return operation
@@ -90,7 +93,9 @@ class _ContractSchema(_Base):
     def _find_policy(self, method: str) -> ResolvedPolicy | None:
         from drf_spectacular.drainage import warn
 
-        view: Any = self.view
+        view = self.view
+        if not isinstance(view, Hooks):
+            return None
         handler = getattr(view, actions_of(view).get(method.lower(), method.lower()))
         try:
             plan = find_plan(view, method.lower(), handler, view.request)

@@ -83,6 +83,33 @@ def with_contract(
     return {name: _copy(part) for name, part in operation.items()}  # A hook of the project may change what was added.
 
 
+def with_preconditions(operation: dict[str, Any], method: str, *, required: bool, creates: bool) -> dict[str, Any]:
+    """Return an operation with ``ETag`` and, if it changes its object, with the preconditions and their refusals."""
+    operation, creates = _copy(operation), creates and method == "PUT"
+    responses = operation.setdefault("responses", {})
+    if method in ("PUT", "PATCH", "DELETE"):
+        _add_header(operation, "If-Match", "The ETag of the version to change.", required=required and not creates)
+        responses.setdefault("412", {"description": "The precondition does not hold. Nothing was changed."})
+        if required:
+            responses.setdefault("428", {"description": "The request has no precondition. Nothing was changed."})
+    if creates:
+        _add_header(operation, "If-None-Match", "`*` creates the object under the id in the URL.", required=False)
+        responses.setdefault("201", _copy(responses.get("200", {"description": ""})))
+    for status, response in responses.items():
+        if str(status) in ("200", "201") and "$ref" not in response:
+            tag = {"description": "The version of the object, for If-Match.", "schema": {"type": "string"}}
+            response.setdefault("headers", {}).setdefault("ETag", tag)
+    return operation
+
+
+def _add_header(operation: dict[str, Any], name: str, description: str, *, required: bool) -> None:
+    parameters, schema = operation.setdefault("parameters", []), {"type": "string"}
+    if all(each.get("name", "").lower() != name.lower() for each in parameters):
+        parameters.append(
+            {"in": "header", "name": name, "required": required, "description": description, "schema": schema}
+        )
+
+
 def _copy(part: Any) -> Any:
     """Copy each dictionary and list. ``deepcopy`` fails on other values of a schema, such as ``dict.keys()``."""
     if isinstance(part, Mapping):
@@ -97,6 +124,7 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
         "Send a new key with each new intent, such as a UUID, and the same key with each retry.",
         f"A key belongs to {caller} and this endpoint.",
         f"The response is kept for {_spell(policy.retention)}, and each retry gets it.",
+        *(["A retry may show the object as it is by then, or get 410 if it is gone."] if policy.compact else []),
         f"A retry must repeat {_describe_content(policy)}.",
     ]
     return {

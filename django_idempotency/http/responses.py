@@ -54,7 +54,7 @@ _EXCEPTION = (":exception", "true")
 
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
-_PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
+PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
 """These describe the packed bytes. A client that checks a digest would reject the unpacked ones."""
 
 _LARGEST_UNPACKED = 1024 * 1024
@@ -136,7 +136,7 @@ def _decompress(response: HttpResponse) -> None:
         return  # It is not gzip, although the view says so. The first client got the same bytes.
     if len(unpacked) <= _LARGEST_UNPACKED:
         response.content = unpacked
-        for name in _PACKED_HEADERS:
+        for name in PACKED_HEADERS:
             del response[name]
 
 

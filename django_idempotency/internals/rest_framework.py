@@ -7,7 +7,7 @@ from typing import Any
 
 from django.http import HttpRequest
 from rest_framework.permissions import OR, OperandHolder
-from rest_framework.request import Request
+from rest_framework.request import Request, clone_request
 
 
 def django_request(request: Request) -> HttpRequest:
@@ -22,3 +22,8 @@ def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
     operator: Any = permission.operator_class
     results = (evaluate_permission(each, holds) for each in (permission.op1_class, permission.op2_class))
     return any(results) if operator is OR else all(results)
+
+
+def with_method(request: Request, method: str) -> Request:
+    """Return a copy of the request with another method, to ask permissions about."""
+    return clone_request(request, method)

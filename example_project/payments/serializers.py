@@ -23,6 +23,7 @@ class AccountSerializer(serializers.ModelSerializer[Account]):
     class Meta:
         model = Account
         fields = ("id", "name", "currency", "balance", "created_at")
+        read_only_fields = ("currency",)
 
 
 class ChargeSerializer(serializers.ModelSerializer[Charge]):

@@ -14,7 +14,7 @@ from rest_framework.request import Request
 from rest_framework.response import Response
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
-from django_idempotency.drf import IdempotencyMixin, idempotent
+from django_idempotency.drf import IdempotencyMixin, PreconditionMixin, idempotent
 
 from . import ledger, services
 from .models import Account, CardPayment, Charge
@@ -43,8 +43,13 @@ class Conflict(APIException):
     default_code = "not_possible"
 
 
-class AccountViewSet(IdempotencyMixin, viewsets.ReadOnlyModelViewSet[Account]):
+class AccountViewSet(
+    IdempotencyMixin, PreconditionMixin, mixins.UpdateModelMixin, viewsets.ReadOnlyModelViewSet[Account]
+):
+    """The caller's own accounts. With If-Match, a new name does not overwrite one that the caller has not seen."""
+
     serializer_class = AccountSerializer
+    idempotency_policy = IdempotencyPolicy(methods=["PUT", "PATCH"], compact=True)
 
     def get_queryset(self) -> QuerySet[Account]:
         return Account.objects.owned_by(self.request.user).with_balance()

@@ -8,7 +8,7 @@ import pytest
 
 from django_idempotency.checks.endpoints import find_endpoints
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory
-from example_project.payments.models import Charge, Refund, Transfer
+from example_project.payments.models import Account, Charge, Refund, Transfer
 from example_project.payments.webhooks import signed_headers
 
 pytest_plugins = ["django_idempotency.testing.fixtures"]
@@ -52,7 +52,13 @@ def deposit(account, control):
     return "/webhooks/acme/", {"data": body, "headers": headers, "user": None, "effects": Transfer.objects.count}
 
 
+def rename(account, control):
+    versions = Account.objects.filter(pk=account.pk).values_list("version", flat=True)
+    return f"/api/accounts/{account.pk}/", {"method": "PATCH", "data": {"name": "Rent"}, "effects": versions.get}
+
+
 ENDPOINTS = {
+    "/api/accounts/<pk>/": rename,
     "/api/accounts/<pk>/top-up/": top_up,
     "/api/card-payments/": pay_by_card,
     "/api/charges/": charge,

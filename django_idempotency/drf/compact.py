@@ -1,0 +1,96 @@
+"""Compact records: the id of an object in place of the body, which a replay renders anew.
+
+The id is a note among the headers, and the record has no body. So code that does not know the note answers 410.
+"""
+
+# ruff: noqa: SLF001 - Django documents these attributes of models.
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from django.db import transaction
+from django.db.models import Model
+from django.http import Http404, HttpRequest, HttpResponse
+from django.http.response import HttpResponseBase
+from django.shortcuts import get_object_or_404
+from rest_framework.response import Response
+
+from ..claims.claiming import outage_reported
+from ..core.headers import PACKED
+from ..core.policy import ResolvedPolicy
+from ..core.states import RecordedResponse
+from ..http.plan import Plan
+from ..http.responses import PACKED_HEADERS, capture, replay
+from .objects import find_serializer, lookup_argument, write_alias
+from .responses import render_as_view
+
+logger = logging.getLogger("django_idempotency")
+
+_OBJECT = ":object"
+
+_OF_THE_BODY = {"content-type", "content-language", "etag", "last-modified", *map(str.lower, PACKED_HEADERS), PACKED[0]}
+"""These describe the first body, and may be wrong for a later one."""
+
+
+def with_compact_records(plan: Plan, view: Any) -> Plan:
+    """Return the plan for the request that ``view`` serves."""
+    return replace(plan, capture=partial(_capture, view), replay=partial(_replay, view))
+
+
+def _capture(view: Any, response: HttpResponseBase, policy: ResolvedPolicy) -> RecordedResponse:
+    recorded = capture(response, policy)
+    # For a page of the browsable API, ``response`` has only the bytes of its data.
+    instance = getattr(find_serializer(getattr(view, "response", response)), "instance", None)
+    if not (isinstance(instance, Model) and isinstance(response, HttpResponse) and 200 <= response.status_code < 300):
+        return recorded
+    reference = f"{instance._meta.label_lower} {instance._meta.pk.value_to_string(instance)}"
+    if not _can_render_again(view, reference, response):
+        return recorded
+    headers = [pair for pair in recorded.headers if pair[0].lower() not in _OF_THE_BODY]
+    return RecordedResponse(recorded.status, (*headers, (_OBJECT, reference)), None)
+
+
+def _can_render_again(view: Any, reference: str, response: HttpResponse) -> bool:
+    """Try a replay. The handler may have used another serializer, or have added what no row has, such as a token."""
+    try:
+        with transaction.atomic(using=write_alias(view)):
+            if _render(view, reference, response.status_code).content == response.content:
+                return True
+        reason = "have another body"
+    except Exception as error:  # noqa: BLE001 - Without a key, the view would not have run this code of the project.
+        reason = f"raise {type(error).__name__}"
+    logger.debug("The record of %s is not compact: a replay would %s.", type(view).__name__, reason)
+    return False
+
+
+def _replay(view: Any, recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
+    if (reference := dict(recorded.headers).get(_OBJECT)) is None:
+        return replay(recorded, policy, request)
+    try:
+        with outage_reported(), transaction.atomic(using=write_alias(view)):
+            view.idempotent_transaction_began(view.request)  # That of the claim has ended.
+            rendered = _render(view, reference, recorded.status)
+    except Http404:
+        return replay(recorded, policy, request)  # 410, because a 404 would say that nothing was executed.
+    whole = RecordedResponse(recorded.status, (*recorded.headers, *rendered.items()), rendered.content)
+    return replay(whole, policy, request)
+
+
+def _render(view: Any, reference: str, status: int) -> Response:
+    """:raises Http404: the object is gone, or the view hides it from this caller."""
+    from rest_framework.generics import GenericAPIView  # It imports the project's filters, which may import us.
+
+    if type(view).get_object is not GenericAPIView.get_object and lookup_argument(view) in view.kwargs:
+        view.get_object()  # The override may check access.
+    label, _, pk = reference.partition(" ")
+    queryset = view.filter_queryset(view.get_queryset()).using(write_alias(view))  # A replica may lag.
+    if queryset.model._meta.label_lower != label:
+        raise Http404
+    instance = get_object_or_404(queryset, pk=queryset.model._meta.pk.to_python(pk))
+    view.check_object_permissions(view.request, instance)
+    response = Response(view.get_serializer(instance).data, status=status)
+    render_as_view(response, view)
+    return response

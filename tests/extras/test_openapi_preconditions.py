@@ -1,0 +1,26 @@
+"""The schema of drf-spectacular shows preconditions."""
+
+import pytest
+from drf_spectacular.generators import SchemaGenerator
+from drf_spectacular.openapi import AutoSchema
+from drf_spectacular.validation import validate_schema
+
+from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
+from tests.support.accounts import routes
+
+
+def headers_of(operation):
+    return {each["name"]: each["required"] for each in operation["parameters"] if each["in"] == "header"}
+
+
+@pytest.mark.parametrize(("mixins", "key"), [((), {}), ((IdempotencyMixin,), {"Idempotency-Key": True})])
+def test_the_schema_has_the_tag_the_preconditions_and_their_refusals(mixins, key):
+    patterns = routes(*mixins, PreconditionMixin, schema=AutoSchema(), precondition_required=True, create_by_put=True)
+    schema = SchemaGenerator(patterns=patterns).get_schema(public=True)
+    validate_schema(schema)
+    one = schema["paths"]["/accounts/{id}/"]
+    assert headers_of(one["patch"]) == {"If-Match": True, **key}
+    assert headers_of(one["put"]) == {"If-Match": False, "If-None-Match": False}
+    assert set(one["put"]["responses"]) == {"200", "201", "412", "428"}
+    assert "ETag" in one["get"]["responses"]["200"]["headers"]
+    assert "headers" not in schema["paths"]["/accounts/"]["get"]["responses"]["200"]
