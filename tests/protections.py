@@ -88,7 +88,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "isolation check": (
         Edit(CLAIM, "IF current_setting('transaction_isolation') <> 'read committed' THEN", "IF false THEN"),
     ),
-    "end of an asynchronous view": (Edit("http/asynchronous.py", "await asyncio.wait([task])", "await task"),),
+    "end of an asynchronous view": (Edit("awaiting.py", "await asyncio.wait([task])", "await task"),),
     "renewal": (Edit("claims/renewal.py", "    _renewer().add(renewal)\n", ""),),
     "expiry test of pruning": (
         Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),

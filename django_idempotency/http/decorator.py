@@ -13,9 +13,10 @@ from django.http.response import HttpResponseBase
 from django.utils.decorators import method_decorator
 from django.views import View
 
+from ..awaiting import to_async, to_sync
 from ..core.errors import IdempotencyError
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
-from .asynchronous import is_async, needs_thread, to_async, to_sync
+from .asynchronous import is_async, needs_thread
 from .atomic_requests import leads_to, transactions_of
 from .layers import dotted_path, layers_of
 from .plan import plan_for

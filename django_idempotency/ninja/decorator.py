@@ -15,9 +15,10 @@ from django.http.response import HttpResponseBase
 from ninja.decorators import decorate_view
 from ninja.operation import Operation
 
+from ..awaiting import to_async
 from ..conf import current
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
-from ..http.asynchronous import needs_thread, to_async
+from ..http.asynchronous import needs_thread
 from ..http.atomic_requests import transactions_of
 from ..http.layers import dotted_path, layers_of
 from ..http.openapi import PROBLEM, with_contract

@@ -16,11 +16,12 @@ from django.http.response import HttpResponseBase
 from ninja.errors import ValidationError
 from ninja.operation import Operation
 
+from ..awaiting import to_async, to_sync
 from ..claims.transactions import RequestTransactions
 from ..core.errors import AnonymousScope, IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
-from ..http.asynchronous import needs_thread, to_async, to_sync
+from ..http.asynchronous import needs_thread
 from ..http.plan import plan_for
 from ..http.requests import has_key, read_content
 from ..http.way import Door

@@ -21,8 +21,8 @@ from django.utils.decorators import method_decorator
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 
+from django_idempotency.awaiting import to_async, to_sync
 from django_idempotency.http import idempotent_view
-from django_idempotency.http.asynchronous import to_async, to_sync
 
 from .site import KEY, Handling, assert_replays, effect, problem, records, rows
 from .table import answers
