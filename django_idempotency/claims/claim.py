@@ -124,6 +124,9 @@ class Claim:
 
     _resets: Resets | None = None
 
+    _was_left_open = False
+    """Whether the generator of a failed phase is still there. Its operation keeps it until the error has left that."""
+
     silence_limit: SilenceLimit | None = None
     """None unless this claim has asked the database to watch over a transaction."""
 
@@ -214,9 +217,10 @@ class Claim:
         def is_open() -> bool:
             if blocks := [of_phase] if of_phase else [*self.transactions.blocks.values()]:
                 return any(block.has_inner() for block in blocks)
-            return bool(db.find_blocks(self.connection)) or is_busy(self.connection)
+            return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
         close_generators(error, self._handled_by_caller, is_open)
+        self._was_left_open = of_phase is not None and is_open()
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:
         """Prepare what the handler needs, after the key is claimed. An operation that it calls finds this claim."""

@@ -9,6 +9,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from itertools import chain
 from types import coroutine
+from weakref import WeakSet
 
 import pytest
 from django.db import connection, transaction
@@ -251,13 +252,17 @@ def test_a_phase_that_leaves_a_block_open_sends_no_success(site):
         with transaction.atomic():
             yield str(effect().pk)
 
+    generators = WeakSet()
+
     @operation("leftovers.book")
     def book(op):
         unread = in_a_block()
+        generators.add(unread)
         return op.finish(lambda: next(unread))
 
     site.add(viewset(lambda call: Reply(201, book().data), {"mode": IdempotencyMode.PHASED}))
     assert (site.send().status_code, rows()) == (500, 0)
+    assert not [each for each in generators if each.gi_frame], "It would end the block of a later request."
 
 
 def refuse_with_a_cycle(lines):
