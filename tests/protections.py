@@ -81,9 +81,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
     "announcement of a call": (Edit("operations/steps.py", "        self._set_progress(self._write(step))\n", ""),),
     "derived key": (
-        Edit(
-            "core/derivation.py", "framed_digest(_PURPOSE, scope, key, step)", '__import__("secrets").token_bytes(32)'
-        ),
+        Edit("core/derivation.py", "framed_digest(_PURPOSE, *parts.values())", '__import__("secrets").token_bytes(32)'),
     ),
     "isolation check": (
         Edit(CLAIM, "IF current_setting('transaction_isolation') <> 'read committed' THEN", "IF false THEN"),
