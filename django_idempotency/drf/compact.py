@@ -83,8 +83,10 @@ def _render(view: Any, reference: str, status: int) -> Response:
     """:raises Http404: the object is gone, or the view hides it from this caller."""
     from rest_framework.generics import GenericAPIView  # It imports the project's filters, which may import us.
 
-    if type(view).get_object is not GenericAPIView.get_object and lookup_argument(view) in view.kwargs:
-        view.get_object()  # The override may check access.
+    if type(view).get_object is not GenericAPIView.get_object:  # The override may check access.
+        if lookup_argument(view) not in view.kwargs:
+            raise Http404  # It cannot be asked, so the first request keeps its body.
+        view.get_object()
     label, _, pk = reference.partition(" ")
     queryset = view.filter_queryset(view.get_queryset()).using(write_alias(view))  # A replica may lag.
     if queryset.model._meta.label_lower != label:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from functools import wraps
 from typing import TYPE_CHECKING, Any
 
@@ -159,8 +160,14 @@ class PreconditionMixin(_Base):
             raise PreconditionFailed
         instance.refresh_from_db(using=alias)  # get_object() may return it again, as it does request.user.
 
+    def _check_may_add(self) -> None:
+        """Who may change need not be allowed to add. ``get_permissions()`` may go by the method or by the action."""
+        creating: Any = copy(self)
+        creating.request, creating.action = with_method(self.request, "POST"), "create"
+        creating.check_permissions(creating.request)
+
     def _create(self) -> Response:
-        self.check_permissions(with_method(self.request, "POST"))  # Who may change need not be allowed to add.
+        self._check_may_add()
         model, alias = self.get_queryset().model, write_alias(self)
         chosen = self._read_chosen_id(model)
         taken = model._base_manager.using(alias).filter(**chosen)  # also by an object that this caller cannot see

@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connection
 from django.urls import path
 from rest_framework.generics import UpdateAPIView
-from rest_framework.permissions import DjangoModelPermissions
+from rest_framework.permissions import DjangoModelPermissions, IsAdminUser
 from rest_framework.response import Response
 
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
@@ -92,6 +92,11 @@ def test_a_put_creates_only_with_the_option_a_free_id_and_the_permission_to_add(
     account.owner.user_permissions.add(Permission.objects.get(codename="change_account"))
     restricted = api(create_by_put=True, permission_classes=[DjangoModelPermissions])
     assert restricted("put", uuid4(), if_none_match="*").status_code == 403
+
+
+def test_a_put_that_creates_needs_the_permissions_of_the_action_create(api):
+    send = api(create_by_put=True, get_permissions=lambda view: [IsAdminUser()] if view.action == "create" else [])
+    assert send("put", uuid4(), if_none_match="*").status_code == 403
 
 
 def test_a_wrong_version_field_or_order_of_bases_is_named(api, account):
