@@ -35,6 +35,7 @@ from .internals.celery import HookedTask, hiding_options, is_shutdown, retry_unc
 from .internals.django.db import find_blocks
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
+from .outbox.sending import send_due
 from .recovery import sweeping
 from .retention import coverage, pruning
 from .schedules import SOFT_SHARE
@@ -302,11 +303,11 @@ _OPTIONS: dict[str, Any] = {
 # takes up another claim, and may hang in another process.
 @shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
 def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
-    """Resolve stale claims for about a minute. The next sweep does the rest.
+    """Resolve stale claims and send staged tasks for about a minute. The next sweep does the rest.
 
     :param database: one of DATABASES. None: all of them, one after the other.
     :param limit: the most claims to resolve on each database.
-    :returns: how many claims had each outcome, by database.
+    :returns: how many claims and tasks had each outcome, by database.
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """
     if isinstance(database, int):
@@ -322,7 +323,7 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
             counted[swept.outcome.value] += 1
             if time.monotonic() >= deadline:
                 break
-        return dict(counted)
+        return dict(counted + send_due(alias, should_stop=lambda: time.monotonic() >= deadline))
 
     return _on_each(database, sweep_one)
 

@@ -33,11 +33,13 @@ OF_AN_OPERATION = (
 )
 """A step can be named as well, such as before_call/authorise."""
 
+OF_A_TASK = ("before_hooks", "after_sent")
+
 OF_A_SWEEPER = ("after_taken", "after_looked_up")
 
 OF_A_PRUNER = ("after_chunk", "before_detach", "before_drop")
 
-POINTS = (*OF_A_REQUEST, *OF_AN_OPERATION, *OF_A_SWEEPER, *OF_A_PRUNER)
+POINTS = (*OF_A_REQUEST, *OF_AN_OPERATION, *OF_A_TASK, *OF_A_SWEEPER, *OF_A_PRUNER)
 
 VARIABLE = "IDEMPOTENCY_FAILPOINTS"
 

@@ -1,4 +1,4 @@
-"""The tables: keys, counts of outcomes, and ages of the oldest claims in flight."""
+"""The tables: keys, staged tasks, counts of outcomes, and ages of the oldest claims in flight."""
 
 from __future__ import annotations
 
@@ -127,3 +127,27 @@ class OldestInFlight(models.Model):
 
     def __str__(self) -> str:
         return f"{self.minute:%Y-%m-%d %H:%M} {self.endpoint}: {self.seconds} s"
+
+
+class StagedTask(models.Model):
+    """A task whose effect is committed, and which its queue has not confirmed yet."""
+
+    id = models.UUIDField(primary_key=True, editable=False)
+    kind = models.CharField(max_length=16)
+    """Whether it is for Celery or for ``django.tasks``."""
+    name = models.TextField()
+    message = models.BinaryField()
+    """Its arguments and options."""
+    staged_at = models.DateTimeField()
+    due_at = models.DateTimeField()
+    """From when on a sweeper may take it."""
+    failures = models.IntegerField(default=0)
+    last_error = models.TextField(default="")
+
+    class Meta:
+        db_table = "idempotency_staged_task"
+        default_permissions = ()
+        indexes: ClassVar = [models.Index(name="idempotency_staged_task_due", fields=["due_at"])]
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.id}"

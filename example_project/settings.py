@@ -94,11 +94,12 @@ IDEMPOTENCY = {
     **({"LEASE": env("IDEMPOTENCY_LEASE")} if "IDEMPOTENCY_LEASE" in env else {}),
     "MAX_WAIT": timedelta(seconds=env.float("IDEMPOTENCY_MAX_WAIT", default=1.5)),
     "RETENTION": timedelta(seconds=env.float("IDEMPOTENCY_RETENTION", default=24 * 3600)),
+    "ENCRYPTION_KEYS": env.str("IDEMPOTENCY_ENCRYPTION_KEYS", default=None),
     "FAILPOINTS_ENABLED": env.bool("IDEMPOTENCY_FAILPOINTS_ENABLED", default=False),
 }
 
-# Without a broker there are no workers: tasks run where they are called, and `manage.py idempotency sweep` and
-# `manage.py relay_jobs` do by hand what is due otherwise.
+# Without a broker there are no workers: tasks run where they are called, and `manage.py idempotency sweep` does
+# by hand what is due otherwise.
 CELERY_BROKER_URL = env.str("CELERY_BROKER_URL", default="")
 CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
 CELERY_BROKER_TRANSPORT_OPTIONS = {
@@ -108,10 +109,7 @@ CELERY_BROKER_TRANSPORT_OPTIONS = {
 CELERY_TASK_ALWAYS_EAGER = not CELERY_BROKER_URL
 CELERY_TASK_DEFAULT_QUEUE = env.str("CELERY_TASK_DEFAULT_QUEUE", default="celery")
 CELERY_TASK_IGNORE_RESULT = True
-CELERY_BEAT_SCHEDULE = {
-    **beat_schedule(sweep_every=timedelta(seconds=env.float("IDEMPOTENCY_SWEEP_EVERY", default=60))),
-    "relay": {"task": "payments.relay", "schedule": 5.0},
-}
+CELERY_BEAT_SCHEDULE = beat_schedule(sweep_every=timedelta(seconds=env.float("IDEMPOTENCY_SWEEP_EVERY", default=60)))
 
 # What each provider signs its webhooks with: WEBHOOK_SECRETS="acme=…,globex=…".
 WEBHOOK_SECRETS = env.dict(

@@ -35,6 +35,7 @@ from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS
 from .finding_pages import FindingPages
 from .key_pages import SingleKeyPages
+from .outbox_pages import OutboxPages
 
 if TYPE_CHECKING:
     Keys = QuerySet[IdempotencyKey]
@@ -105,7 +106,7 @@ class LimitedPaginator(_Paginator):
 
 
 @admin.register(IdempotencyKey)
-class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
+class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, SingleKeyPages):
     list_display = ("state_now", "age", "request", "caller", "attempts")
     list_display_links = ("request",)
     list_filter = (StateFilter, DatabaseFilter)
@@ -129,6 +130,7 @@ class IdempotencyKeyAdmin(DashboardPages, FindingPages, SingleKeyPages):
         urls = [
             path("dashboard/", guard(self.dashboard), name=f"{URL_PREFIX}_dashboard"),
             path("store/", guard(self.store), name=f"{URL_PREFIX}_store"),
+            path("outbox/", guard(self.outbox), name=f"{URL_PREFIX}_outbox"),
             path("find/", guard(self.find), name=f"{URL_PREFIX}_find"),
             *(
                 path(f"<path:object_id>/{each.slug}/", decide, {"decision": each}, name=f"{URL_PREFIX}_{each.slug}")

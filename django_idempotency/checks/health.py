@@ -30,6 +30,7 @@ from ..storage import inspection, store_for
 from ..storage.ages import claims_in_flight, needs_review, span, stale_for, with_ages
 from ..storage.base import skip_unreadable
 from ..storage.dialects import Now
+from ..storage.staged_tasks import measure_backlog
 from .failures import failing_endpoints, failing_keys
 from .ids import found, short_id
 
@@ -47,6 +48,7 @@ HEALTH = {
     "W052": "Let vacuum keep up",
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
+    "W055": "Mend what keeps failing",
     "W070": "Mend what keeps failing",
     "W071": "Mend what keeps failing",
 }
@@ -75,6 +77,7 @@ def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     yield from _sweeper(connection.alias)
     yield from _reviews(connection.alias)
     yield from _unanswered_calls(connection.alias)
+    yield from _unsent_tasks(connection.alias)
     yield from failing_keys(connection.alias)
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
         yield from failing_endpoints()
@@ -132,6 +135,17 @@ def stale_claims(alias: str, *, longer_than: timedelta) -> tuple[int, timedelta]
     stale = claims_in_flight(alias).annotate(waits=stale_for()).filter(waits__gt=longer_than)
     totals = stale.aggregate(number=Count("pk"), longest=Max("waits"))
     return totals["number"], totals["longest"] or timedelta(0)
+
+
+def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
+    backlog = measure_backlog(alias)
+    if backlog.oldest > _NO_SWEEP:
+        yield found(
+            "W055",
+            f"{alias!r} has {number_of(backlog.staged, 'unsent task')}, the oldest for {in_words(backlog.oldest)}.",
+            "The admin shows the last error of each. If there is none, run manage.py idempotency sweep, as a role "
+            "with rights on idempotency_staged_task.",
+        )
 
 
 def _reviews(alias: str) -> Iterator[CheckMessage]:

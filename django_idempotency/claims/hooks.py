@@ -12,6 +12,7 @@ from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.request_outcomes import RequestOutcome
+from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..signals import report
 from ..storage.transactions import (
@@ -70,6 +71,7 @@ def run_dropped_hooks(hooks: list[Any]) -> None:
 
 def _run_hook(hook: Callable[[], object]) -> None:
     try:
+        hit_failpoint("before_hooks")
         hook()
     except (Exception, CancelledError):  # async_to_sync() raises the latter if its task is cancelled.
         logger.exception("An on_commit hook failed. Its transaction is committed, and the other hooks run.")

@@ -109,6 +109,9 @@ def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, st
     yield "held", str(sum(each.held for each in report.claims))
     yield "stale", str(sum(each.stale for each in report.claims))
     yield "needs review", str(sum(each.needs_review for each in report.claims))
+    if gauges.staged_tasks:
+        age = _format_seconds(gauges.oldest_task_seconds)
+        yield "unsent tasks", f"{gauges.staged_tasks}, {gauges.failed_tasks} failed, the oldest for {age}"
     if gauges.sealed_records is not None:
         yield "sealed", f"about {gauges.sealed_records}"
     if gauges.size_bytes is not None:

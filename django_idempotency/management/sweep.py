@@ -1,7 +1,8 @@
 """Find out what became of stale claims: their worker was killed, or another system did not answer.
 
 The command releases the key if nothing can have happened, and finishes an operation that can go on. Everything else is
-postponed, or needs review (status 3). Any number of sweeps may run at once.
+postponed, or needs review (status 3). Then it sends the staged tasks that are left. Any number of sweeps may run at
+once.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from django.db import connections
 from ..core.contexts import contextmanager
 from ..core.wording import number_of
 from ..monitoring import counting
+from ..outbox.sending import send_due
 from ..recovery import sweeping
 from ..recovery.sweeping import SweepOutcome
 from ..storage.connecting import drop_if_broken
@@ -31,12 +33,13 @@ from .reports import Options, Output
 @dataclass
 class SweepReport(reports.DatabaseReport):
     outcomes: Counter[SweepOutcome] = field(default_factory=Counter)
+    tasks: Counter[str] = field(default_factory=Counter)
     is_cut_short: bool = False
     """Whether the sweep has reached one of its limits, so that more claims may be stale."""
 
     def document(self) -> dict[str, Any]:
         counts = {outcome.value: self.outcomes[outcome] for outcome in SweepOutcome}
-        return {"database": self.database, **counts, "error": self.error}
+        return {"database": self.database, **counts, **self.tasks, "error": self.error}
 
 
 @dataclass
@@ -80,7 +83,7 @@ def run(output: Output, options: Options) -> None:
     with _stop_on_signal() as stop:
         found = _sweep(output, options, stop)
         while options["forever"]:
-            if any(report.outcomes or report.error for report in found):
+            if any(report.outcomes or report.tasks or report.error for report in found):
                 output.print_reports(found, map(_summarize, found), dry_run=False)
                 output.print_errors(found)
             if not any(report.is_cut_short for report in found):
@@ -112,7 +115,10 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
             output.print([line], {"database": report.database, **asdict(swept)})
             report.is_cut_short = time.monotonic() >= deadline or report.outcomes.total() == options["limit"]
             if stop.asked or report.is_cut_short:
-                return
+                break
+        if not stop.asked:
+            report.tasks = send_due(report.database, should_stop=lambda: stop.asked or time.monotonic() >= deadline)
+            report.is_cut_short |= bool(report.tasks) and time.monotonic() >= deadline
 
     found = reports.report_each(options, SweepReport, sweep)
     for connection in connections.all(initialized_only=True) if options["forever"] else ():
@@ -175,6 +181,7 @@ def _stop_on_signal() -> Iterator[_Stop]:
 
 def _summarize(report: SweepReport) -> str:
     facts = [f"{report.outcomes[each]} {_in_words(each)}" for each in SweepOutcome if report.outcomes[each]]
+    facts += [f"{number_of(n, 'task')} {name.removeprefix('tasks_')}" for name, n in report.tasks.items()]
     if report.error:
         facts.append(f"failed: {report.error}")
     return f"{report.database}: {', '.join(facts) or 'nothing is stale'}"

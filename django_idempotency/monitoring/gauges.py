@@ -11,6 +11,7 @@ from django.db.models import Count, Q
 
 from ..retention import partitions
 from ..storage.ages import claim_conditions, claims_in_flight, is_stale, needs_review
+from ..storage.staged_tasks import measure_backlog
 from ..storage.transactions import time_limit
 from .history import age_of_oldest, endpoint_of_scope
 
@@ -33,6 +34,9 @@ class Gauges:
     partitions_ahead_seconds: float | None = field(metadata={"help": "Time until the partitions end."})
     size_bytes: int | None = field(metadata={"help": "Size of the keys, with their indexes."})
     sealed_records: int | None = field(metadata={"help": "Sealed records, estimated."})
+    staged_tasks: int = field(default=0, metadata={"help": "Staged tasks that are not sent yet."})
+    failed_tasks: int = field(default=0, metadata={"help": "Staged tasks that could not be sent."})
+    oldest_task_seconds: float = field(default=0, metadata={"help": "Age of the oldest staged task; 0 without one."})
 
 
 # pg_stat_get_live_tuples counts rows as they are written, and forgets them in a crash; reltuples is as old as the last
@@ -55,6 +59,7 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
             stale=Count("pk", filter=Q(is_stale())),
             needs_review=Count("pk", filter=needs_review()),
         )
+        backlog = measure_backlog(connection.alias)
         if connection.vendor == "postgresql":
             with connection.cursor() as cursor:
                 cursor.execute(_STORED)
@@ -67,6 +72,9 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
         partitions_ahead_seconds=ahead,
         size_bytes=size,
         sealed_records=sealed,
+        staged_tasks=backlog.staged,
+        failed_tasks=backlog.failed,
+        oldest_task_seconds=backlog.oldest.total_seconds(),
     )
 
 

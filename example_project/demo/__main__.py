@@ -58,7 +58,7 @@ def _tell(processor: ProcessorServer, story: Story) -> int:
 
     with (
         ApiServer({"ROOT_URLCONF": "example_project.demo.checkout.urls"}) as api,
-        FragileApi("before_seal", "after_call/authorise") as fragile,
+        FragileApi("before_seal", "after_call/authorise", "before_hooks") as fragile,
     ):
         story.say(f"The card processor listens on {processor.url}")
         story.say(f"The API listens on {api.url}")

@@ -10,11 +10,11 @@ from uuid import uuid4
 from django.core import mail
 from django.core.management import call_command
 from django.db.models import QuerySet
+from django.utils import timezone
 
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.recovery.sweeping import find_stale
 
-from ..payments import jobs
 from ..payments.models import CardPayment
 from .client import Request
 from .processor import Fault
@@ -40,7 +40,7 @@ class CardScenes:
         yield Scene("A worker is killed when the bank has the money", "not known yet", self.worker_killed)
         yield Scene("The bank does not answer", "not known yet", self.timed_out)
         yield Scene("A job, the sweeper, asks the bank about these two", "each charged once", self.swept)
-        yield Scene("Receipts by mail", "one per payment", self.receipts)
+        yield Scene("A worker is killed before it sends the receipt", "mailed once", self.receipt)
 
     def paid(self) -> None:
         payment = self.payment(self.alice, 80_00)
@@ -85,10 +85,7 @@ class CardScenes:
         keys = {payment.key for _, payment in self.left}
         while keys - {record.key for record in find_stale("default", limit=1000)} and time.monotonic() < deadline:
             time.sleep(0.2)
-        said = StringIO()
-        call_command("idempotency", "sweep", stdout=said)
-        for line in said.getvalue().splitlines():
-            self.say(line)
+        self._sweep()
         self.say("Now the slow request comes to its end, too late to count.")
         self.processor.resume()
         for customer, payment in self.left:
@@ -96,17 +93,29 @@ class CardScenes:
             self.claim("the retry hears what the sweeper found", retry.status == 201 and retry.replayed, retry)
             self._claim_paid_once(customer, payment)
 
-    def receipts(self) -> None:
-        addresses = {customer.account.owner.email for customer in (self.alice, self.bob) if customer.account.owner}
-        # Without a broker. With one, this would be `celery beat` and a worker.
-        done, failed = jobs.relay(jobs.here)
-        self.say(f"manage.py relay_jobs: {done} sent, {failed} to be tried again")
-        sent = [message for message in getattr(mail, "outbox", ()) if addresses & set(message.to)]
+    def receipt(self) -> None:
+        payment = self.payment(self.alice, 15_00)
+        self.stage.lose_worker(self.alice, payment, at="before_hooks")
+        retry = self.stage.post(self.stage.api, self.alice, payment)
+        self.claim("the retry is a replay, which sends nothing", retry.status == 201 and retry.replayed, retry)
+        self._claim_paid_once(self.alice, payment)
+        staged = StagedTask.objects.filter(failures=0)
+        self.claim("the receipt was committed with the payment", staged.exists(), staged)
+        deadline = time.monotonic() + PATIENCE
+        while staged.filter(due_at__gt=timezone.now()).exists() and time.monotonic() < deadline:
+            time.sleep(0.2)
+        self._sweep()  # Without a broker, the task runs in this process.
+        self._sweep()
+        sent = [each for each in getattr(mail, "outbox", ()) if payment.body["reference"] in each.body]
         for message in sent:
             self.say(f"to {message.to[0]}: {message.subject}")
-        self.claim("one for each payment that came about", len(sent) == 3, len(sent))
-        again = jobs.relay(jobs.here)
-        self.claim("and no more of them", again == (0, 0), again)
+        self.claim("two sweeps, one receipt", len(sent) == 1, len(sent))
+
+    def _sweep(self) -> None:
+        said = StringIO()
+        call_command("idempotency", "sweep", stdout=said)
+        for line in said.getvalue().splitlines():
+            self.say(line)
 
     def claim_nothing_is_under_way(self, customers: Sequence[Customer]) -> None:
         accounts = [customer.account for customer in customers]

@@ -45,7 +45,7 @@ class Customer:
 class Stage:
     """The customers, the API that they call, and the card processor behind it.
 
-    :param fragile: the same API, which can lose a worker ``before_seal`` and ``after_call/authorise``.
+    :param fragile: the same API, which can lose a worker at the failpoints of the scenes.
     """
 
     def __init__(self, story: Story, api: ApiServer, fragile: FragileApi, processor: ProcessorServer) -> None:

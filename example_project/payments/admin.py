@@ -8,7 +8,7 @@ from django.contrib import admin
 from django.http import HttpRequest
 from rest_framework.authtoken.models import TokenProxy
 
-from .models import Account, CardPayment, Charge, LedgerEntry, Refund, StagedJob, Subscription, Transfer
+from .models import Account, CardPayment, Charge, LedgerEntry, Refund, Subscription, Transfer
 from .money import format_money
 
 if TYPE_CHECKING:
@@ -88,14 +88,6 @@ class SubscriptionAdmin(ModelAdmin):
     list_filter = ("active",)
     list_select_related = ("account",)
     raw_id_fields = ("account",)
-
-
-@admin.register(StagedJob)
-class StagedJobAdmin(ReadOnly, ModelAdmin):
-    """Jobs that are not sent yet. Many or old ones mean that no relay runs."""
-
-    list_display = ("key", "name", "staged_at", "due_at", "attempts")
-    list_filter = ("name",)
 
 
 @admin.register(Transfer)

@@ -10,7 +10,6 @@ from django.core.validators import RegexValidator
 from django.db import models
 from django.db.models import Q, Sum
 from django.db.models.functions import Coalesce
-from django.utils import timezone
 
 from .money import format_money
 
@@ -189,27 +188,6 @@ class Subscription(models.Model):
 
     def __str__(self) -> str:
         return f"{format_money(self.amount, self.account.currency)} a month to {self.account}"
-
-
-class StagedJob(models.Model):
-    """A job that belongs to an effect: stored in its transaction, sent after it, and deleted then.
-
-    See ``jobs``, which is the only module that writes it.
-    """
-
-    key = models.UUIDField(primary_key=True, editable=False, help_text="Derived, and the same for every attempt.")
-    name = models.CharField(max_length=50)
-    arguments = models.JSONField()
-    staged_at = models.DateTimeField(auto_now_add=True)
-    due_at = models.DateTimeField(default=timezone.now)
-    attempts = models.PositiveSmallIntegerField(default=0)
-
-    class Meta:
-        ordering = ("due_at",)
-        indexes = (models.Index(name="jobs_by_due_date", fields=("due_at",)),)
-
-    def __str__(self) -> str:
-        return f"{self.name} {self.key}"
 
 
 class Transfer(models.Model):

@@ -10,8 +10,9 @@ from django.conf import settings
 from django.urls import reverse
 
 from django_idempotency.operations import Answer, Declined, DidNotHappen, Happened, Op, Record, Unknown, operation
+from django_idempotency.outbox import stage
 
-from . import cards, jobs, processor
+from . import cards, processor, tasks
 from .models import CardPayment
 from .serializers import CardPaymentSerializer
 
@@ -49,7 +50,7 @@ def card_payment(op: Op, *, account: str, amount: int, reference: str, card: str
         charge = op.call("authorise", partial(authorise, payment, card, op.call_timeout))
     except Declined as declined:
         return op.finish(partial(_give_back, payment, declined.result), status=402)
-    return op.finish(partial(_record, op, payment, charge), headers=[("Location", _path(payment))])
+    return op.finish(partial(_record, payment, charge), headers=[("Location", _path(payment))])
 
 
 def authorise(payment: str, card: str, timeout: float, key: str) -> dict[str, Any]:
@@ -67,10 +68,10 @@ def authorise(payment: str, card: str, timeout: float, key: str) -> dict[str, An
         raise Declined(declined.result) from declined
 
 
-def _record(op: Op, payment: str, charge: dict[str, Any]) -> dict[str, Any]:
+def _record(payment: str, charge: dict[str, Any]) -> dict[str, Any]:
     recorded = cards.record(payment, charge)
     # A mail cannot be rolled back, so it is not sent here: it is written down, in the transaction of what it tells.
-    jobs.stage("receipt", key=op.derived_key("receipt"), payment=payment)
+    stage(tasks.receipt, payment=payment)
     return CardPaymentSerializer(recorded).data
 
 

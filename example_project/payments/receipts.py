@@ -1,4 +1,4 @@
-"""What a customer gets by mail. No transaction can hold it: see ``jobs``."""
+"""What a customer gets by mail. No transaction can hold it, so its task is staged."""
 
 from __future__ import annotations
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from example_project.demo.processor import Fault
-from example_project.payments.models import StagedJob
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass
 from tests.support.waiting import eventually
 
@@ -53,7 +52,7 @@ def test_beat_has_what_is_stale_resolved_though_a_worker_process_is_killed(start
     eventually((tmp_path / "killed").exists, "a process is killed", within=WITHIN)
     eventually(resolved, "all is resolved", within=WITHIN)
     assert_charged_once(control, payers)
-    eventually(lambda: not StagedJob.objects.exists(), "the receipts are handed on", within=WITHIN)
+    eventually(lambda: not StagedTask.objects.exists(), "the receipts are handed on", within=WITHIN)
 
 
 def test_a_whole_worker_is_killed_and_its_message_delivered_again(start, stale, broker, control, tmp_path):

@@ -8,9 +8,9 @@ import signal
 
 import pytest
 
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from example_project.demo.processor import Fault
-from example_project.payments.models import CardPayment, LedgerEntry, StagedJob
+from example_project.payments.models import CardPayment, LedgerEntry
 from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.shops import assert_told_the_truth, in_flight, shop
 from tests.support.waiting import eventually
@@ -102,7 +102,7 @@ def swept(site):
 def everything():
     """What a late owner could change."""
     rows = [sorted(model.objects.values_list(), key=repr) for model in (CardPayment, LedgerEntry, IdempotencyKey)]
-    return [*rows, set(StagedJob.objects.values_list("key", "attempts"))]
+    return [*rows, set(StagedTask.objects.values_list("id", "failures"))]
 
 
 @pytest.mark.parametrize("place", BY_WORKERS)

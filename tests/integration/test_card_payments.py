@@ -13,25 +13,25 @@ from html import unescape
 from io import StringIO
 from uuid import UUID
 
-import psycopg
 import pytest
 from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
-from django.db import connection, connections, transaction
+from django.db import connections, transaction
 from django.test import TransactionTestCase
 from django.urls import reverse
 
 from django_idempotency import failpoints
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
 from django_idempotency.core.operations import registry
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
+from django_idempotency.outbox.sending import send_due
 from django_idempotency.signals import RequestOutcome
 from example_project.demo.processor import Fault
-from example_project.payments import cards, jobs, operations, processor as client
+from example_project.payments import cards, operations, processor as client
 from example_project.payments.factories import SubscriptionFactory
-from example_project.payments.models import CardPayment, StagedJob
+from example_project.payments.models import CardPayment
 from example_project.payments.operations import card_payment
 from example_project.payments.serializers import CardPaymentSerializer
 from example_project.payments.services import NotPossible
@@ -141,7 +141,7 @@ def test_a_wrong_request_asks_nobody_and_leaves_the_key_free(payer, control):
 def test_staff_see_it(payer, admin_client):
     SubscriptionFactory(account=payer.account)
     payer.pay()
-    for page in ("cardpayment", "subscription", "stagedjob", "transfer"):
+    for page in ("cardpayment", "subscription", "transfer"):
         assert admin_client.get(f"/admin/payments/{page}/").status_code == 200, page
 
 
@@ -155,7 +155,7 @@ def test_a_decline_is_an_answer_and_gives_the_reservation_back(control):
     assert first.json()["decline_code"] == "card_declined"
     assert payer.pay().content == first.content
     assert [request.status for request in asked(control, payer)] == [402]
-    assert (payer.balance, StagedJob.objects.count()) == (0, 0)
+    assert (payer.balance, StagedTask.objects.count()) == (0, 0)
 
 
 @pytest.mark.full
@@ -500,17 +500,12 @@ class TestBilling:
 # --- what belongs to the effect ---------------------------------------------------------------------
 
 
-def relay(send=jobs.here):
-    return jobs.relay(send)
-
-
 class TestReceipts:
     def test_one_mail_for_the_payment_and_all_its_retries(self, payer):
         payer.pay()
-        assert mail.outbox == []
         for _ in range(3):
             retried(payer)
-        assert [relay(), relay()] == [(1, 0), (0, 0)]
+        assert not StagedTask.objects.exists()
         [sent] = mail.outbox
         assert sent.to == [payer.account.owner.email]
         assert "42.00 EUR" in sent.subject
@@ -519,31 +514,24 @@ class TestReceipts:
     def test_none_for_what_was_rolled_back(self, payer):
         failpoints.arm("before_seal:raise")
         assert payer.pay().status_code == 503
-        assert not StagedJob.objects.exists()
+        assert not StagedTask.objects.exists()
         failpoints.arm("")
         let_time_pass()
         assert sweep() == ["finished"]
-        assert StagedJob.objects.count() == 1
+        assert len(mail.outbox) == 1
 
     @pytest.mark.full
     def test_handed_on_twice_it_is_done_once(self, payer):
-        """The relay was killed after it had handed the job on and before it had noted that."""
+        failpoints.arm("after_sent:raise")
         payer.pay()
-
-        def killed(job):
-            jobs.here(job)
-            raise ConnectionError
-
-        assert relay(killed) == (0, 1)
-        assert relay() == (0, 0)
+        failpoints.arm("")
         let_time_pass()
-        assert relay() == (1, 0)
+        assert send_due("default") == {"tasks_sent": 1}
         assert len(mail.outbox) == 1
 
     @pytest.mark.full
     def test_the_number_of_the_message_is_the_same_for_every_attempt(self, payer, monkeypatch):
         """The mail server took it, and its answer was lost: the customer's mail program has to know it again."""
-        payer.pay()
         send = mail.EmailMessage.send
 
         def unanswered(message, *args, **kwargs):
@@ -552,49 +540,13 @@ class TestReceipts:
 
         with monkeypatch.context() as patched:
             patched.setattr(mail.EmailMessage, "send", unanswered)
-            assert relay() == (0, 1)
+            assert payer.pay().status_code == 201
         let_time_pass()
         assert sweep() == ["finished"]
         let_time_pass()
-        assert relay() == (1, 0)
+        assert send_due("default") == {"tasks_sent": 1}
         first, second = mail.outbox
         assert first.extra_headers["Message-ID"] == second.extra_headers["Message-ID"]
-
-    @pytest.mark.full
-    def test_what_one_relay_is_at_the_others_leave(self, payer):
-        payer.pay()
-        others = []
-        assert relay(lambda job: others.append(relay())) == (1, 0)
-        assert others == [(0, 0)]
-
-    @pytest.mark.full
-    @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="SQLite has no locks of rows")
-    def test_a_relay_does_not_wait_for_one_that_is_just_taking(self, payer):
-        payer.pay()
-        CardPayer().pay()
-        first = StagedJob.objects.first()
-        parameters = connection.get_connection_params() | {"cursor_factory": None}
-        with psycopg.connect(**parameters) as other:
-            other.execute("SELECT FROM payments_stagedjob WHERE key = %s FOR UPDATE", [first.key])
-            assert relay() == (1, 0)
-        assert list(StagedJob.objects.all()) == [first]
-
-    @pytest.mark.full
-    def test_a_job_cannot_outlive_its_effect(self):
-        with pytest.raises(RuntimeError, match="outside the transaction"):
-            jobs.stage("receipt", key=str(UUID(int=1)), payment="any")
-
-    @pytest.mark.full
-    def test_the_command_does_them_where_there_is_no_broker(self, payer, settings):
-        settings.CELERY_BROKER_URL = ""
-        payer.pay()
-        said = StringIO()
-        call_command("relay_jobs", stdout=said)
-        assert (said.getvalue(), len(mail.outbox)) == ("1 sent, 0 to be tried again\n", 1)
-        CardPayer().pay()
-        StagedJob.objects.update(name="unheard-of")
-        with pytest.raises(CommandError):
-            call_command("relay_jobs", stdout=StringIO())
 
 
 @pytest.mark.full
@@ -605,7 +557,7 @@ class TestCelery:
     def app(self):
         from example_project.celery import app
 
-        changed = {"broker_url": "memory://", "task_always_eager": False}
+        changed = {"CELERY_BROKER_URL": "memory://", "CELERY_TASK_ALWAYS_EAGER": False}
         before = {name: app.conf[name] for name in changed}
         for settings in (changed, before):
             app.conf.update(settings)
@@ -618,7 +570,6 @@ class TestCelery:
     @pytest.fixture
     def message(self, app, payer):
         payer.pay()
-        assert relay(jobs.to_celery) == (1, 0)
         with app.connection_for_read() as connection, connection.SimpleQueue("celery") as queue:
             message = queue.get(block=False)
             message.ack()
@@ -677,7 +628,7 @@ class TestInsideATestCase:
         assert payer.pay().status_code == 201
         assert retried(payer).status_code == 201
         assert charges(control, payer) == ["charge"]
-        assert relay() == (1, 0)
+        assert StagedTask.objects.count() == 1
 
 
 def test_a_job_that_is_done_at_once_within_a_transaction_hears_why_it_cannot_be(payer):

@@ -195,6 +195,7 @@ def test_after_a_restore_without_the_tables_it_applies_again(lab):
     """``pg_dump`` cannot leave out functions."""
     made = objects(lab)
     lab.do("DROP TABLE idempotency_key, idempotency_outcome_count, idempotency_oldest_in_flight CASCADE")
+    lab.do("DROP TABLE idempotency_staged_task")
     call_command("migrate", "django_idempotency", "zero", database=lab.aliases[0], fake=True, verbosity=0)
     migrate(lab.aliases[0])
     assert objects(lab) == made

@@ -9,13 +9,13 @@ from uuid import uuid4
 from django.utils import timezone
 from rest_framework.test import APIClient
 
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.recovery import sweeping
 from example_project.demo.client import Request
 from example_project.demo.processor import ProcessorControl
 from example_project.payments import ledger
 from example_project.payments.factories import AccountFactory, TokenFactory
-from example_project.payments.models import Account, CardPayment, StagedJob
+from example_project.payments.models import Account, CardPayment
 
 
 class CardPayer:
@@ -73,7 +73,7 @@ def let_time_pass(amount: timedelta = timedelta(hours=1)) -> None:
     keys = IdempotencyKey.objects.filter(state="in_flight")
     keys.update(lease_expires_at=timezone.now() - amount)
     keys.filter(sweep_after__lte=later).update(sweep_after=timezone.now())
-    StagedJob.objects.filter(due_at__lte=later).update(due_at=timezone.now())
+    StagedTask.objects.filter(due_at__lte=later).update(due_at=timezone.now())
 
 
 def sweep() -> list[str]:

@@ -68,6 +68,7 @@ def shop(
         "DATABASE_URL": url_of_tests(),
         "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
         "IDEMPOTENCY_FAILPOINTS_ENABLED": "true",
+        "CELERY_BROKER_URL": "memory://",  # An eager receipt would reach the failpoints of the payment.
         "IDEMPOTENCY_FAILPOINTS": failpoints.specification,
         "IDEMPOTENCY_LEASE": str(lease),
         "IDEMPOTENCY_RENEWAL_CAP": str(renewal_cap),

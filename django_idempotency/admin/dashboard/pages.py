@@ -44,6 +44,7 @@ class DashboardPages(KeyPages):
             "title": _("Dashboard of idempotency keys"),
             "alias": alias,
             "databases": _offer_databases(request, alias),
+            "outbox_url": address("outbox"),
             "store_url": address("store"),
             **self._describe_attention(alias, claims),
             **_describe_requests(request, alias, claims, address),

@@ -1,0 +1,167 @@
+"""Turn a call of a task into bytes, and those into a message for Celery or ``django.tasks``. Both are optional."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from importlib import import_module
+from inspect import Signature, signature
+from typing import Any
+
+from django.utils.module_loading import autodiscover_modules, import_string
+
+_CELERY, _DJANGO = "celery", "django"
+
+_SOCKET_TIMEOUT = 10.0
+_REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}
+# Without a confirmation, sending to RabbitMQ succeeds as soon as the socket has the message.
+_AMQP = {"confirm_publish": True, "read_timeout": _SOCKET_TIMEOUT, "write_timeout": _SOCKET_TIMEOUT}
+
+Producers = dict[Any, Any]
+"""The connected producer of each Celery app, for one thread."""
+
+
+class BrokerUnreachable(Exception):
+    """The broker refuses connections, or does not answer."""
+
+
+@dataclass(frozen=True)
+class Message:
+    send: Callable[[Producers], object]
+    """Returns when the queue has confirmed it."""
+    broker: object
+    """Identifies where it goes. ``None`` if it stays in this process, as an eager task does."""
+
+
+def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
+    """Return the kind of a task, its name, and what else :func:`unpack` needs.
+
+    :raises TypeError: it could not be sent.
+    """
+    try:
+        if hasattr(task, "apply_async"):
+            return _CELERY, *_pack_celery(task, args, kwargs, staged_id)
+        if hasattr(task, "enqueue"):
+            return _DJANGO, *_pack_django(task, args, kwargs, staged_id)
+    except (ImportError, RecursionError, TypeError, ValueError) as error:
+        raise TypeError(
+            f"The task {task.name} cannot be staged: {error}. Define it at the top of a module, and pass what its "
+            "function takes as plain values, such as the id of a row."
+        ) from error
+    raise TypeError(f"stage() takes a task of Celery or django.tasks, not a {type(task).__name__}.")
+
+
+def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message:
+    return _unpack_celery(name, packed, staged_id) if kind == _CELERY else _unpack_django(name, packed)
+
+
+def _complete(takes: Signature, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> dict[str, Any]:
+    """Return the keyword arguments with the id, if the function wants it. Refuse what it does not take."""
+    added = {"staged_id": staged_id} if "staged_id" in takes.parameters else {}
+    takes.bind(*args, **kwargs, **added)
+    return kwargs | added
+
+
+# --- django.tasks ---
+
+
+def _pack_django(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, bytes]:
+    if getattr(import_string(task.module_path), "func", None) is not task.func:
+        raise TypeError(f"a sweeper would not find it at {task.module_path}")
+    call = {
+        "args": args,
+        "kwargs": _complete(signature(task.func), (None, *args) if task.takes_context else args, kwargs, staged_id),
+        "options": {"priority": task.priority, "queue_name": task.queue_name, "backend": task.backend},
+        "run_after": task.run_after and task.run_after.isoformat(),
+    }
+    return task.module_path, json.dumps(call, allow_nan=False).encode()
+
+
+def _unpack_django(name: str, packed: bytes) -> Message:
+    call = json.loads(packed)
+    run_after = call["run_after"] and datetime.fromisoformat(call["run_after"])
+    task = import_string(name).using(**call["options"], run_after=run_after)
+    # By their names, because the backport has classes of its own.
+    is_local = any(each.__name__ in ("ImmediateBackend", "DummyBackend") for each in type(task.get_backend()).__mro__)
+    return Message(lambda _: task.enqueue(*call["args"], **call["kwargs"]), None if is_local else task.backend)
+
+
+# --- Celery ---
+
+
+def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, bytes]:
+    from kombu import serialization
+    from kombu.exceptions import EncodeError, SerializerNotInstalled
+    from kombu.utils.json import dumps
+
+    options = {}
+    if isinstance(task, dict):  # a signature
+        if task["subtask_type"] or "task_id" in task["options"]:
+            raise TypeError("a chain, a group or a task_id would not have the id of the staged task")
+        merged = task.clone(args, kwargs)  # type: ignore[attr-defined]
+        task, args, kwargs, options = merged.type, merged.args, merged.kwargs, merged.options
+    path = task.run.__module__, task.__name__
+    if _find_celery_task(task.name, *path).app is not task.app:
+        raise TypeError("a sweeper would find it in another Celery app")
+    takes = signature(task.run if task.typing else lambda *_, **__: None)
+    kwargs = _complete(takes, args, kwargs, staged_id)
+    try:
+        serialization.dumps((args, kwargs), options.get("serializer", task.serializer))
+    except (EncodeError, SerializerNotInstalled) as error:
+        raise TypeError(str(error)) from error
+    return task.name, dumps({"path": path, "args": args, "kwargs": kwargs, "options": options}).encode()
+
+
+def _find_celery_task(name: str, module: str, attribute: str) -> Any:
+    from celery import current_app
+
+    with suppress(ImportError, AttributeError):  # It may have moved, and kept its name.
+        task = getattr(import_module(module), attribute)
+        if hasattr(task, "apply_async") and task.name == name:
+            return task
+    if name not in current_app.tasks:
+        autodiscover_modules("tasks")  # Celery does so only in a worker.
+    if name not in current_app.tasks:
+        raise ImportError(f"no task {name} is registered")
+    return current_app.tasks[name]
+
+
+def _unpack_celery(name: str, packed: bytes, staged_id: str) -> Message:
+    from kombu.utils.json import loads
+
+    call = loads(packed)
+    task = _find_celery_task(name, *call["path"])
+    args, kwargs, options = call["args"], call["kwargs"], call["options"] | {"task_id": staged_id}
+    app = task.app
+    if app.conf.task_always_eager:
+        return Message(lambda _: task.apply(args, kwargs, throw=True, **options), None)
+    return Message(partial(_publish, app, partial(task.apply_async, args, kwargs, **options)), app)
+
+
+def _publish(app: Any, apply_async: Callable[..., object], producers: Producers) -> None:
+    was_connected = app in producers
+    if not was_connected:
+        producers[app] = _connect(app)
+    try:
+        apply_async(producer=producers[app], retry=False, confirm_timeout=_SOCKET_TIMEOUT)
+    except Exception:
+        producers.pop(app).connection.collect()
+        if not was_connected:
+            raise
+        _publish(app, apply_async, producers)  # The broker may have closed a connection that was idle.
+
+
+def _connect(app: Any) -> Any:
+    """Return a producer on a new connection. Those of Celery's pool may lack confirmations and time limits."""
+    connection = app.connection_for_write()
+    connection.transport_options.update({"amqp": _AMQP, "redis": _REDIS}.get(connection.transport.driver_type, {}))
+    try:
+        connection.ensure_connection(max_retries=len(connection.alt), interval_start=0, interval_step=0)
+    except Exception as error:
+        connection.collect()
+        raise BrokerUnreachable from error
+    return app.amqp.Producer(connection, auto_declare=False)

@@ -1,0 +1,68 @@
+"""Store a task in the open transaction, and send it after the COMMIT."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+from uuid import uuid4
+
+from django.db import connections, transaction
+from django.db.transaction import TransactionManagementError
+
+from ..claims.claim import current_claim, find_current_claim
+from ..conf import current
+from ..encryption import encrypt
+from ..failpoints import hit_failpoint
+from ..internals.django import db
+from ..models import StagedTask
+from ..storage import staged_tasks
+from .queues import pack
+from .sending import Patience, send_committed
+
+
+def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
+    """Send a task at least once if the transaction on the database of the key commits, and never if it rolls back.
+
+    :param task: a task of Celery or its signature, or a task of ``django.tasks``. It gets the other arguments.
+    :returns: the id that all deliveries share. A task with a parameter ``staged_id`` gets it there.
+    :raises TypeError: the task or its arguments cannot be sent.
+    :raises TransactionManagementError: an operation calls this outside a phase and ``finish``.
+    """
+    alias, staged_id = _choose_database(), uuid4()
+    kind, name, message = pack(task, args, kwargs, str(staged_id))
+    row = StagedTask(id=staged_id, kind=kind, name=name, message=encrypt(message, bound_to=str(staged_id)))
+    staged_tasks.add(alias, row)
+    hooks = (hook for _, hook, _ in db.hooks_of(connections[alias]) if isinstance(hook, _Hook))
+    patience = next((hook.patience for hook in hooks), None) or Patience()
+    transaction.on_commit(_Hook(alias, row, patience), using=alias)
+    return str(staged_id)
+
+
+def _choose_database() -> str:
+    claim = find_current_claim()
+    if claim is None:  # A key may be optional.
+        aliases: tuple[str, ...] = current().DATABASES
+        return next((alias for alias in aliases if db.find_blocks(connections[alias])), aliases[0])
+    if not db.find_blocks(connections[claim.store.alias]):
+        raise TransactionManagementError(
+            "stage() is called outside the transaction of the key, so a retry could stage the task again, or not at "
+            "all. Call it in a function that op.phase() or op.finish() runs, and not in a hook of on_commit."
+        )
+    return claim.store.alias
+
+
+@dataclass
+class _Hook:
+    """Each task has its own, so that Django drops it with a savepoint that is rolled back."""
+
+    alias: str
+    row: StagedTask
+    patience: Patience
+
+    def __call__(self) -> None:
+        hit_failpoint("before_hooks")
+        outer = current_claim.set(None)  # An eager task must not run under the key of its sender.
+        try:
+            send_committed(self.alias, self.row, self.patience)
+        finally:
+            current_claim.reset(outer)

@@ -1,0 +1,63 @@
+"""Send messages in another thread. No time-out of a client covers all of name look-up, connecting and confirming."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from queue import Empty, SimpleQueue
+from threading import Event, Thread
+
+from django.db import connections
+
+from ..core.processes import per_process
+from .queues import BrokerUnreachable, Message, Producers
+
+
+@dataclass
+class _Batch:
+    messages: Sequence[Message]
+    errors: list[Exception | None] = field(default_factory=list)
+    over: Event = field(default_factory=Event)
+
+
+_idle = per_process(SimpleQueue[SimpleQueue[_Batch]])
+"""The inboxes of the threads that have nothing to do. They keep their connections to brokers."""
+
+
+def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception | None]:
+    """Return the error of each message, or ``None`` if it is confirmed.
+
+    The list ends where the time was over or the broker unreachable, and is never empty.
+    """
+    try:
+        inbox = _idle().get_nowait()
+    except Empty:
+        inbox = SimpleQueue()
+        # No ThreadPoolExecutor: with one of its threads hanging, the process could not exit.
+        Thread(target=_serve, args=(inbox,), name="idempotency-outbox", daemon=True).start()
+    batch = _Batch(messages)
+    inbox.put(batch)
+    batch.over.wait(seconds)
+    batch.over.set()
+    return batch.errors.copy() or [BrokerUnreachable()]
+
+
+def try_to_send(message: Message, producers: Producers) -> Exception | None:
+    try:
+        message.send(producers)
+    except Exception as error:  # noqa: BLE001 - recorded with the task
+        return error
+    return None
+
+
+def _serve(inbox: SimpleQueue[_Batch]) -> None:
+    producers: Producers = {}
+    while True:
+        batch = inbox.get()
+        for message in batch.messages:
+            batch.errors.append(try_to_send(message, producers))
+            if batch.over.is_set() or isinstance(batch.errors[-1], BrokerUnreachable):
+                break
+        connections.close_all()  # A backend may keep its queue in a database.
+        _idle().put(inbox)
+        batch.over.set()

@@ -1,0 +1,91 @@
+"""The table of the outbox. All times are by the clock of the database, and no lock is held while a task is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+
+from django.db import connections, transaction
+from django.db.models import Count, F, Min, Q, QuerySet, Value
+
+from ..models import StagedTask
+from .ages import span
+from .dialects import Later, Now
+from .transactions import time_limit
+
+_BATCH = 200
+
+# Seconds for which a task is left to the process that has staged it, and to a sweeper that has taken it.
+_LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
+
+_FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
+
+
+def add(alias: str, row: StagedTask) -> None:
+    row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
+    StagedTask.objects.using(alias).bulk_create([row])
+
+
+def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
+    """Return a batch of tasks, and hide it from other sweepers for a while.
+
+    :param without: the names of tasks to leave.
+    """
+    due = StagedTask.objects.using(alias).filter(due_at__lte=Now()).exclude(name__in=without)
+    with transaction.atomic(using=alias):
+        rows = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
+        _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
+    return rows
+
+
+def give_back(alias: str, rows: Sequence[StagedTask]) -> None:
+    _select(alias, rows).update(due_at=Now())
+
+
+def postpone(alias: str, row: StagedTask, reason: str) -> None:
+    pause = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(row.failures, 10))
+    _select(alias, [row]).update(due_at=_in(pause), failures=F("failures") + 1, last_error=reason)
+
+
+def delete(alias: str, rows: Sequence[StagedTask]) -> None:
+    _select(alias, rows).delete()
+
+
+def _select(alias: str, rows: Sequence[StagedTask]) -> QuerySet[StagedTask]:
+    return StagedTask.objects.using(alias).filter(pk__in=[row.pk for row in rows])
+
+
+def _in(seconds: float) -> Later:
+    return Later(Now(), Value(seconds))
+
+
+def is_readable(alias: str) -> bool:
+    """A project that stages nothing needs neither the table nor rights on it."""
+    connection, table = connections[alias], StagedTask._meta.db_table  # noqa: SLF001 - documented
+    if connection.vendor != "postgresql":
+        return table in connection.introspection.table_names()  # MariaDB lists no table without a right on it.
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT has_table_privilege(to_regclass(%s), 'SELECT')", [table])
+        return bool(cursor.fetchone()[0])
+
+
+def has_any(alias: str) -> bool:
+    with time_limit(alias):
+        return is_readable(alias) and StagedTask.objects.using(alias).exists()
+
+
+@dataclass(frozen=True)
+class Backlog:
+    staged: int = 0
+    failed: int = 0
+    oldest: timedelta = timedelta(0)
+
+
+def measure_backlog(alias: str) -> Backlog:
+    if not is_readable(alias):
+        return Backlog()
+    found = StagedTask.objects.using(alias).aggregate(
+        staged=Count("pk"), failed=Count("pk", filter=Q(failures__gt=0)), oldest=span(Now(), Min("staged_at"))
+    )
+    return Backlog(**found) if found["staged"] else Backlog()
