@@ -97,6 +97,8 @@ def _set_up_django(processor: ProcessorServer) -> None:
     os.environ["IDEMPOTENCY_FAILPOINTS_ENABLED"] = "true"
     os.environ.setdefault("SECRET_KEY", secrets.token_urlsafe(32))
     os.environ["WEBHOOK_SECRETS"] = f"acme={secrets.token_hex(16)}"
+    # The same in each run, because the database stays.
+    os.environ.setdefault("IDEMPOTENCY_ENCRYPTION_KEYS", "only-for-the-demo-and-known-to-everybody")
     os.environ["PROCESSOR_URL"] = processor.url
     os.environ["PROCESSOR_TIMEOUT"] = str(PROCESSOR_TIMEOUT)
     # Kept in this process, to be counted.

@@ -6,6 +6,9 @@ from typing import Any
 
 from celery import shared_task
 
+from django_idempotency import IdempotencyMode
+from django_idempotency.functions import once
+from django_idempotency.outbox import stage
 from django_idempotency.tasks import IdempotentTask
 
 from . import invoices
@@ -18,3 +21,14 @@ atomic = shared_task(base=IdempotentTask, name="tests.atomic")(invoices.atomic)
 def tell(invoice: dict[str, Any]) -> None:
     """What comes next in a chain. It leaves a row each time."""
     invoices.post(f"told {invoice['invoice']}", invoice["amount"])
+
+
+@shared_task(base=IdempotentTask, name="tests.staged")
+@once(key="{staged_id}")
+def staged(order, staged_id):
+    invoices.post(f"invoice {order}", 1)
+
+
+@once(key="{order}", mode=IdempotencyMode.ATOMIC)
+def place(order):
+    stage(staged, order)

@@ -1,0 +1,150 @@
+"""Staged tasks, with queues inside this process."""
+
+from contextlib import suppress
+from datetime import timedelta
+from io import StringIO
+from threading import Event
+from uuid import uuid4
+
+import django
+import pytest
+from celery import Celery, chain
+from django.core.management import CommandError, call_command
+from django.db import connection, transaction
+from django.urls import reverse
+from django.utils import timezone
+
+from django_idempotency import failpoints
+from django_idempotency.checks.health import health
+from django_idempotency.functions import once
+from django_idempotency.models import StagedTask
+from django_idempotency.monitoring.gauges import gauges
+from django_idempotency.operations import operation
+from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox.sending import send_due
+from tests.support.card_payments import let_time_pass
+
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
+
+app = Celery("outbox", set_as_current=False, broker="memory://", fixups=[])
+delivered = []
+
+
+@app.task(shared=False)
+def note(text, staged_id):
+    delivered.append((text, staged_id))
+
+
+if django.VERSION >= (6, 0):
+    from django.tasks import task
+
+    @task(takes_context=True)
+    def django_note(context, text, staged_id):
+        delivered.append((text, staged_id))
+
+
+@pytest.fixture(autouse=True)
+def eager(monkeypatch):
+    app.conf.task_always_eager = True
+    monkeypatch.setattr(sending, "_avoided_until", {})
+    delivered.clear()
+
+
+def leave(text, task=note):
+    failpoints.arm("before_hooks:raise")
+    with suppress(failpoints.FailpointReached), transaction.atomic():
+        staged_id = stage(task, text)
+    failpoints.arm("")
+    let_time_pass()
+    return staged_id
+
+
+def test_a_task_is_sent_after_the_commit_unless_its_savepoint_was_rolled_back():
+    with transaction.atomic():
+        with transaction.atomic():
+            stage(note, "undone")
+            transaction.set_rollback(True)
+        staged_id = stage(note.s("kept").set(queue="mail"))
+        assert delivered == []
+    assert delivered == [("kept", staged_id)]
+    assert not StagedTask.objects.exists()
+
+
+def test_an_operation_stages_in_its_transactions_only():
+    @once(key="{order}")
+    @operation(f"outbox.{uuid4().hex}", downstream_takes_keys=True)
+    def place(op, *, order):
+        op.phase("first", lambda: stage(note, "phase"))
+        with pytest.raises(transaction.TransactionManagementError):
+            stage(note, "between")
+        return op.finish(lambda: stage(note, "finish"))
+
+    place(order=1)
+    place(order=1)
+    assert [text for text, _ in delivered] == ["phase", "finish"]
+
+
+def test_what_cannot_be_sent_is_refused_when_staged():
+    for call in [(note, object()), (note,), (note, 1, 2), (print, 1), (chain(note.s(1), note.s()),)]:
+        with pytest.raises(TypeError, match="stage"):
+            stage(*call)
+    assert not StagedTask.objects.exists()
+
+
+@pytest.mark.skipif(django.VERSION < (6, 0), reason="django.tasks is new in 6.0")
+def test_a_sweep_sends_a_task_of_django_under_its_id():
+    staged_id = leave("a", django_note.using(priority=5))
+    assert send_due("default") == {"tasks_sent": 1}
+    assert delivered == [("a", staged_id)]
+
+
+def test_staged_arguments_are_encrypted(settings):
+    pytest.importorskip("cryptography")
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"ENCRYPTION_KEYS": [uuid4().hex]}
+    staged_id = leave("secret")
+    assert b"secret" not in bytes(StagedTask.objects.get().message)
+    send_due("default")
+    assert delivered == [("secret", staged_id)]
+
+
+def test_a_hanging_broker_is_waited_for_once_by_many_commits(monkeypatch):
+    app.conf.task_always_eager, answer = False, Event()
+    monkeypatch.setattr(app, "send_task", lambda *_, **__: answer.wait(60))
+    for text in "abc":
+        stage(note, text)
+    answer.set()
+    assert sorted(StagedTask.objects.values_list("last_error", flat=True)) == ["", "", "BrokerUnreachable"]
+
+
+def test_a_task_that_cannot_be_sent_is_kept_and_shown_and_blocks_no_other(admin_client):
+    lost, _ = leave("a"), leave("b")
+    StagedTask.objects.filter(pk=lost).update(name="<gone>", staged_at=timezone.now() - timedelta(hours=1))
+    said = StringIO()
+    call_command("idempotency", "sweep", stdout=said)
+    with pytest.raises(CommandError):
+        call_command("idempotency", "status", stdout=said)
+    for text in ("1 task sent", "1 task kept", "1, 1 failed", "W055"):
+        assert text in said.getvalue()
+    page = admin_client.get(reverse("admin:django_idempotency_idempotencykey_outbox")).text
+    assert f"&lt;gone&gt; {lost}" in page
+    assert "ImportError" in page
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="SQLite has no locks of rows")
+def test_a_sweeper_does_not_wait_for_what_another_is_taking(crowd):
+    taken, _ = leave("a"), leave("b")
+    with transaction.atomic():
+        StagedTask.objects.select_for_update().get(pk=taken)
+        assert crowd.start(send_due, "default").result(30) == {"tasks_sent": 1}
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="uses the roles of PostgreSQL")
+def test_a_role_without_rights_on_the_outbox_sweeps_and_is_monitored():
+    role = f"outbox_{uuid4().hex}"
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute(f"CREATE ROLE {role}; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}")
+        cursor.execute(f"REVOKE ALL ON idempotency_staged_task FROM {role}; SET LOCAL ROLE {role}")
+        assert send_due("default") == {}
+        assert gauges(connection).staged_tasks == 0
+        assert not [each for each in health(connection) if each.id.endswith("W055")]
+        transaction.set_rollback(True)
