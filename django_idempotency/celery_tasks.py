@@ -84,7 +84,8 @@ class IdempotentTask(HookedTask):
         if cls.run is not Task.run and not hasattr(cls.run, "once_policy"):
             raise TypeError(
                 f"The function of the task {cls.name or cls.__qualname__} has no key. Put @once(key=...) from "
-                "django_idempotency.functions below the decorator of the task."
+                "django_idempotency.functions below the decorator of the task. The function must not be async def, "
+                "which Celery does not await."
             )
         task = object.__new__(cls)
         run = task.run

@@ -15,7 +15,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.utils import translation
 
-from ..core.errors import MalformedKey
+from ..core.errors import MalformedKey, StoreUnavailable
 from ..core.pasted import parse_typed_key
 from ..core.states import ClaimVersion, State
 from ..core.wording import visible
@@ -118,6 +118,8 @@ def _release(alias: str, record: Any, options: Options) -> Refusal | None:
         return None
     except Refused as refused:
         return refused.reason
+    except StoreUnavailable as error:
+        raise CommandError(f"Nothing was released: {error.reason}.") from error
     except reports.FAILURES as error:
         raise CommandError(reports.explain(error)) from error
     return None
