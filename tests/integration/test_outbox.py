@@ -24,7 +24,7 @@ from django_idempotency.outbox import sending, stage
 from django_idempotency.outbox.sending import send_due
 from tests.support.card_payments import let_time_pass
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
+pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
 app = Celery("outbox", set_as_current=False, broker="memory://", fixups=[])
 delivered = []
