@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from importlib import import_module
-from inspect import Signature, signature
+from inspect import Signature, getattr_static
 from typing import Any
 
 from django.utils.module_loading import autodiscover_modules, import_string
+
+from ..core.arguments import signature_of
 
 _CELERY, _DJANGO = "celery", "django"
 
@@ -59,10 +61,13 @@ def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message:
     return _unpack_celery(name, packed, staged_id) if kind == _CELERY else _unpack_django(name, packed)
 
 
-def _complete(takes: Signature, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> dict[str, Any]:
+def _complete(
+    takes: Signature, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str, *, check: bool = True
+) -> dict[str, Any]:
     """Return the keyword arguments with the id, if the function wants it. Refuse what it does not take."""
     added = {"staged_id": staged_id} if "staged_id" in takes.parameters else {}
-    takes.bind(*args, **kwargs, **added)
+    if check:
+        takes.bind(*args, **kwargs, **added)
     return kwargs | added
 
 
@@ -70,11 +75,12 @@ def _complete(takes: Signature, args: tuple[Any, ...], kwargs: dict[str, Any], s
 
 
 def _pack_django(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, bytes]:
+    takes = signature_of(task.func)
     if getattr(import_string(task.module_path), "func", None) is not task.func:
         raise TypeError(f"a sweeper would not find it at {task.module_path}")
     call = {
         "args": args,
-        "kwargs": _complete(signature(task.func), (None, *args) if task.takes_context else args, kwargs, staged_id),
+        "kwargs": _complete(takes, (None, *args) if task.takes_context else args, kwargs, staged_id),
         "options": {"priority": task.priority, "queue_name": task.queue_name, "backend": task.backend},
         "run_after": task.run_after and task.run_after.isoformat(),
     }
@@ -107,13 +113,14 @@ def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], stage
     path = task.run.__module__, task.__name__
     if _find_celery_task(task.name, *path).app is not task.app:
         raise TypeError("a sweeper would find it in another Celery app")
-    takes = signature(task.run if task.typing else lambda *_, **__: None)
-    kwargs = _complete(takes, args, kwargs, staged_id)
+    # That of the class: autoretry_for puts a wrapper on the instance, whose signature may still have "self".
+    run = getattr_static(task.__class__, "run").__get__(task, task.__class__)
+    kwargs = _complete(signature_of(run), args, kwargs, staged_id, check=task.typing)
     try:
-        serialization.dumps((args, kwargs), options.get("serializer", task.serializer))
+        serialization.dumps((args, kwargs), options.get("serializer", task.serializer))  # type: ignore[no-untyped-call]
     except (EncodeError, SerializerNotInstalled) as error:
         raise TypeError(str(error)) from error
-    return task.name, dumps({"path": path, "args": args, "kwargs": kwargs, "options": options}).encode()
+    return task.name, dumps({"path": path, "args": args, "kwargs": kwargs, "options": options}).encode()  # type: ignore[no-untyped-call]
 
 
 def _find_celery_task(name: str, module: str, attribute: str) -> Any:
@@ -133,7 +140,7 @@ def _find_celery_task(name: str, module: str, attribute: str) -> Any:
 def _unpack_celery(name: str, packed: bytes, staged_id: str) -> Message:
     from kombu.utils.json import loads
 
-    call = loads(packed)
+    call = loads(packed)  # type: ignore[no-untyped-call]
     task = _find_celery_task(name, *call["path"])
     args, kwargs, options = call["args"], call["kwargs"], call["options"] | {"task_id": staged_id}
     app = task.app

@@ -7,6 +7,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from django.db import connections
 
@@ -16,6 +17,7 @@ from ..models import StagedTask
 from ..storage import staged_tasks
 from ..storage.errors import error_class
 from .queues import BrokerUnreachable, Message, unpack
+from .tenants import send_in_schemas
 from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")
@@ -94,7 +96,9 @@ def _send_batch(rows: Sequence[StagedTask]) -> Attempts:
 
 def _read(row: StagedTask) -> Message:
     staged_id = str(row.pk)
-    return unpack(row.kind, row.name, decrypt(bytes(row.message), bound_to=staged_id), staged_id)
+    schemas, _, call = decrypt(bytes(row.message), bound_to=staged_id).partition(b"\n")
+    message = unpack(row.kind, row.name, call, staged_id)
+    return Message(partial(send_in_schemas, schemas, message.send), message.broker)
 
 
 def _record(alias: str, attempts: Attempts) -> None:

@@ -18,6 +18,7 @@ from ..models import StagedTask
 from ..storage import staged_tasks
 from .queues import pack
 from .sending import Patience, send_committed
+from .tenants import pack_schemas
 
 
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
@@ -26,10 +27,11 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     :param task: a task of Celery or its signature, or a task of ``django.tasks``. It gets the other arguments.
     :returns: the id that all deliveries share. A task with a parameter ``staged_id`` gets it there.
     :raises TypeError: the task or its arguments cannot be sent.
-    :raises TransactionManagementError: an operation calls this outside a phase and ``finish``.
+    :raises TransactionManagementError: the task would not share the transaction of its effect.
     """
     alias, staged_id = _choose_database(), uuid4()
-    kind, name, message = pack(task, args, kwargs, str(staged_id))
+    kind, name, call = pack(task, args, kwargs, str(staged_id))
+    message = pack_schemas() + b"\n" + call
     row = StagedTask(id=staged_id, kind=kind, name=name, message=encrypt(message, bound_to=str(staged_id)))
     staged_tasks.add(alias, row)
     hooks = (hook for _, hook, _ in db.hooks_of(connections[alias]) if isinstance(hook, _Hook))
@@ -42,7 +44,13 @@ def _choose_database() -> str:
     claim = find_current_claim()
     if claim is None:  # A key may be optional.
         aliases: tuple[str, ...] = current().DATABASES
-        return next((alias for alias in aliases if db.find_blocks(connections[alias])), aliases[0])
+        begun = [each.alias for each in connections.all(initialized_only=True) if db.find_blocks(each)]
+        if begun and set(begun).isdisjoint(aliases):
+            raise TransactionManagementError(
+                f"stage() is called in a transaction on {begun[0]!r}, whose rollback would not remove the task. Add "
+                "that database to IDEMPOTENCY['DATABASES']."
+            )
+        return next((alias for alias in aliases if alias in begun), aliases[0])
     if not db.find_blocks(connections[claim.store.alias]):
         raise TransactionManagementError(
             "stage() is called outside the transaction of the key, so a retry could stage the task again, or not at "

@@ -10,7 +10,7 @@ import django
 import pytest
 from celery import Celery, chain
 from django.core.management import CommandError, call_command
-from django.db import connection, transaction
+from django.db import connection, connections, transaction
 from django.urls import reverse
 from django.utils import timezone
 
@@ -22,6 +22,7 @@ from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.operations import operation
 from django_idempotency.outbox import sending, stage
 from django_idempotency.outbox.sending import send_due
+from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
@@ -32,6 +33,17 @@ delivered = []
 
 @app.task(shared=False)
 def note(text, staged_id):
+    delivered.append((text, staged_id))
+
+
+@app.task(shared=False, base=IdempotentTask, bind=True, autoretry_for=(OSError,))
+@once(key="{staged_id}")
+def bound_note(self, text, staged_id):
+    delivered.append((text, staged_id))
+
+
+@app.task(shared=False, typing=False)
+def unchecked_note(text, staged_id):
     delivered.append((text, staged_id))
 
 
@@ -82,6 +94,31 @@ def test_an_operation_stages_in_its_transactions_only():
     place(order=1)
     place(order=1)
     assert [text for text, _ in delivered] == ["phase", "finish"]
+
+
+def test_bound_and_unchecked_tasks_get_their_id():
+    ids = [stage(each, "a") for each in (bound_note, unchecked_note)]
+    assert [staged_id for _, staged_id in delivered] == ids
+
+
+def test_a_transaction_on_a_database_without_keys_is_refused(any_alias, lab, settings):
+    settings.IDEMPOTENCY = {"DATABASES": ("default",)}
+    with transaction.atomic(lab.aliases[0]), pytest.raises(transaction.TransactionManagementError, match="DATABASES"):
+        stage(note, "a")
+
+
+def test_a_sweep_sends_a_task_in_the_schema_where_it_was_staged(monkeypatch):
+    def choose(self, name):
+        self.schema_name = self.tenant = name
+
+    app.conf.task_always_eager = False
+    monkeypatch.setattr(app, "send_task", lambda *_, **__: delivered.append(connection.schema_name))
+    for name, value in {"set_tenant": choose, "set_schema": choose, "tenant": "public", "schema_name": "acme"}.items():
+        monkeypatch.setattr(type(connections["default"]), name, value, raising=False)
+    leave("a")
+    monkeypatch.setattr(type(connections["default"]), "schema_name", "public")
+    send_due("default")
+    assert delivered == ["acme"]
 
 
 def test_what_cannot_be_sent_is_refused_when_staged():

@@ -218,7 +218,7 @@ def test_it_reverses_on_sqlite_as_well(tmp_path, django_db_blocker):
 def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     before = objects(lab)
     output = StringIO()
-    for name in ("0001", "0003"):
+    for name in ("0001", "0003", "0004"):
         call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], stdout=output)
     forwards = output.getvalue()
     migrate(lab.aliases[0], "zero")
