@@ -228,7 +228,7 @@ def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     assert objects(lab) == before
     assert Keys(lab.aliases[0]).claim(new_claim()).verdict is Verdict.CLAIMED
     output = StringIO()
-    for name in ("0003", "0001"):
+    for name in ("0004", "0003", "0001"):
         call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], backwards=True, stdout=output)
     lab.do(output.getvalue())
     assert objects(lab) == []

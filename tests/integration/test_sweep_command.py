@@ -302,11 +302,11 @@ class TestDatabases:
 
 
 class TestForever:
+    """As a process: what a supervisor starts, watches and stops."""
+
     @pytest.fixture(autouse=True)
     def receipts_are_not_printed(self, monkeypatch):
         monkeypatch.setenv("MAIL_BACKEND", "django.core.mail.backends.dummy.EmailBackend")
-
-    """As a process: what a supervisor starts, watches and stops."""
 
     @pytest.fixture
     def sweeper(self, committed, processor):
