@@ -1,0 +1,1 @@
+"""Tests on clusters of real servers, which they start themselves."""
