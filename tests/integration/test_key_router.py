@@ -34,7 +34,7 @@ def eu(any_alias, db, settings, sqlite_file):
     settings.DATABASE_ROUTERS = [KeyRouter("auth.Group")]
     made = LaboratoryFile(sqlite_file)
     alias = made.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": run_recipe(GUIDE, "KeyRouter").region_of}
+    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": lambda scope: scope.partition(":")[0]}
     with connections[alias].schema_editor() as editor:
         editor.create_model(Group)
     yield alias
@@ -121,18 +121,18 @@ def test_a_child_follows_its_parent_with_its_own_many_to_many_fields(monkeypatch
 
 def test_a_hook_of_the_guide_runs_when_the_effect_is_committed(eu):
     class Receipt:
-        def delay(self, pk, alias):
-            sent.append((alias, IdempotencyKey.objects.using(alias).get().state))
+        def delay(self, pk, user):
+            sent.append((user, IdempotencyKey.objects.using(eu).get().state))
 
     sent, pay = [], run_recipe(GUIDE, "def pay", send_receipt=Receipt()).pay
 
     def found(request):
-        pay(Group(name="night shift"))
+        pay(Group(name="night shift"), 5)
         assert sent == []
         return HttpResponse()
 
     post(found, eu)
-    assert (sent, groups(eu)) == ([(eu, "sealed")], ["night shift"])
+    assert (sent, groups(eu)) == ([(5, "sealed")], ["night shift"])
 
 
 @pytest.mark.parametrize("mode", TRANSACTIONAL, ids=lambda mode: mode.name)
