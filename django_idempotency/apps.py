@@ -19,10 +19,12 @@ class IdempotencyConfig(AppConfig):
         from .conf import current, problems
         from .monitoring import counting  # noqa: F401
         from .retention import coverage
+        from .storage import layouts
 
         # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
         # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
         logging.getLogger("django_idempotency").disabled = False
+        post_migrate.connect(layouts.adapt_after_migrate, sender=self)
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )

@@ -23,6 +23,7 @@ from ..storage.schema import is_missing
 from ..storage.transactions import time_limit
 from .health import health, is_migrating, is_testing
 from .ids import found
+from .layouts import separate_commits
 from .terms import Terms, alias_of, isolation
 
 _APP = "django_idempotency"
@@ -154,6 +155,7 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
     if layout.missing:
         yield from _lacking(alias, layout.missing)
         return
+    yield from separate_commits(connection)
     if layout.denied:
         yield found(
             "E035",

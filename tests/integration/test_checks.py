@@ -182,7 +182,8 @@ def test_every_id_has_a_heading_and_every_heading_an_id():
 
 
 def test_every_id_is_tested():
-    mine = "\n".join(file.read_text() for file in Path(__file__).parent.glob("test_checks*.py"))
+    files = [*Path(__file__).parent.glob("test_checks*.py"), *REPOSITORY.glob("tests/clusters/test_*.py")]
+    mine = "\n".join(file.read_text() for file in files)
     assert {each for each in IDS if f'"{each}"' not in mine} == set()
 
 

@@ -1,0 +1,59 @@
+"""Make records and effects commit together on Citus.
+
+Citus does not count writes to tables that it does not manage, and it cannot manage two levels of partitions. So an
+effect on one worker would commit first, and stay if the coordinator died before its own commit. Triggers add a write
+that it does count: they delete from an empty table that it manages on the coordinator. It then commits in two phases.
+"""
+
+from __future__ import annotations
+
+from django.db import transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+# A phase updates its claim, and a seal deletes it from this partition.
+_EVENTS = {"idempotency_key_in_flight": "UPDATE OR DELETE", "idempotency_staged_task": "INSERT"}
+
+_UNGUARDED = """
+SELECT name, relnamespace::regnamespace::text
+FROM unnest(%s::text[]) AS name JOIN pg_class AS c ON c.oid = to_regclass(name)
+WHERE NOT EXISTS (
+    SELECT FROM pg_trigger, pg_dist_partition
+    WHERE tgrelid = c.oid AND tgname = 'idempotency_two_phase' AND tgenabled IN ('O', 'A')
+        AND logicalrelid = to_regclass(relnamespace::regnamespace::text || '.idempotency_two_phase')
+)
+"""
+
+_GUARD = (
+    "CREATE TABLE IF NOT EXISTS {schema}.idempotency_two_phase (id integer PRIMARY KEY)",
+    "SELECT citus_add_local_table_to_metadata('idempotency_two_phase')",
+    "GRANT DELETE ON {schema}.idempotency_two_phase TO PUBLIC",
+    (
+        "CREATE OR REPLACE FUNCTION {schema}.idempotency_two_phase_v1() RETURNS trigger LANGUAGE plpgsql "
+        "AS $$ BEGIN DELETE FROM {schema}.idempotency_two_phase; RETURN NULL; END $$"
+    ),
+    (
+        "CREATE OR REPLACE TRIGGER idempotency_two_phase AFTER {events} ON {table} "
+        "FOR EACH ROW EXECUTE FUNCTION {schema}.idempotency_two_phase_v1()"
+    ),
+)
+
+
+def is_installed(connection: BaseDatabaseWrapper) -> bool:
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')")
+        return bool(cursor.fetchone()[0])
+
+
+def find_unguarded(connection: BaseDatabaseWrapper) -> dict[str, str]:
+    """Return the tables of this app whose writes cause no two-phase commit, each with its quoted schema."""
+    with connection.cursor() as cursor:
+        cursor.execute(_UNGUARDED, [list(_EVENTS)])
+        return dict(cursor.fetchall())
+
+
+def install_triggers(connection: BaseDatabaseWrapper) -> None:
+    for table, schema in find_unguarded(connection).items():
+        with transaction.atomic(using=connection.alias), connection.cursor() as cursor:
+            cursor.execute("SET LOCAL lock_timeout = '5s'")  # Requests queue behind this transaction.
+            for statement in _GUARD:
+                cursor.execute(statement.format(schema=schema, table=table, events=_EVENTS[table]))

@@ -1,0 +1,145 @@
+"""A project that books intents in the table ``entry``. It runs the scenario that is named, and prints what it saw."""
+
+import json
+import os
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from uuid import uuid4
+
+import django
+import environ
+import psycopg
+from django.conf import settings
+
+URL = os.environ["DATABASE_URL"]
+settings.configure(
+    ALLOWED_HOSTS=["*"],
+    DATABASES={"default": environ.Env().db()},
+    IDEMPOTENCY={"SCOPE": lambda _: "acme", "LEASE": 2, "STALE_AFTER": 0.001} | json.loads(os.environ["SETTINGS"]),
+    INSTALLED_APPS=["django_idempotency"],
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="for tests",
+)
+django.setup()
+
+# ruff: noqa: E402
+from django.core import checks
+from django.core.management import call_command
+from django.db import connection
+from django.http import JsonResponse
+from django.test import Client
+from django.urls import path
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.http import idempotent_view
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import operation
+
+MODES = ("atomic", "leased", "phased")
+runs: Counter[str] = Counter()
+
+
+def book(intent):
+    runs[intent] += 1
+    receipt = uuid4().hex
+    with connection.cursor() as cursor:
+        cursor.execute("INSERT INTO entry VALUES (%s, %s, %s)", [intent, runs[intent], receipt])
+    return {"receipt": receipt}
+
+
+@operation("book")
+def book_in_phases(op, intent):
+    booked = op.phase("book", lambda: book(intent))
+    return op.finish(lambda: booked)
+
+
+@idempotent_view
+def atomic(request, intent):
+    return JsonResponse(book(intent))
+
+
+@idempotent_view(mode=IdempotencyMode.LEASED)
+def leased(request, intent):
+    return JsonResponse(book(intent))
+
+
+@idempotent_view(mode=IdempotencyMode.PHASED)
+def phased(request, intent):
+    return JsonResponse(book_in_phases(intent=intent).data)
+
+
+urlpatterns = [path(f"{view.__name__}/<intent>", view) for view in (atomic, leased, phased)]
+
+
+def ask(statement):
+    with psycopg.connect(URL, autocommit=True) as session:
+        cursor = session.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+
+def eventually(find):
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        with suppress(psycopg.OperationalError):
+            if found := find():
+                return found
+        time.sleep(0.1)
+    raise TimeoutError
+
+
+def post(intent):
+    """The name of an intent begins with its mode."""
+    try:
+        return Client(raise_request_exception=False).post(
+            f"/{intent.partition('-')[0]}/{intent}", {}, "application/json", headers={"Idempotency-Key": intent}
+        )
+    finally:
+        connection.close()
+
+
+def receipt_for(intent):
+    return eventually(lambda: (response := post(intent)).status_code < 300 and response.json()["receipt"])
+
+
+def audit(receipts):
+    entries = ask("SELECT intent, receipt FROM entry")
+    return {
+        "doubled": ask("SELECT intent FROM entry GROUP BY 1 HAVING count(*) > 1"),
+        "lost": len(set(receipts) - set(entries)),
+        "changed": sum(receipt_for(intent) != receipt for intent, receipt in receipts),
+        "stuck": IdempotencyKey.objects.filter(state="in_flight").count(),
+    }
+
+
+def install():
+    call_command("migrate", verbosity=0)
+    ask(
+        "CREATE TABLE IF NOT EXISTS entry "
+        "(intent text, run integer, receipt text, UNIQUE (intent, run) DEFERRABLE INITIALLY DEFERRED)"
+    )
+
+
+def errors():
+    return [each.id[-4:] for each in checks.run_checks(databases=["default"]) if each.is_serious()]
+
+
+def crash_in_commit():
+    """A rival's rows make the deferred constraint wait on the workers. The crash ends the rival, and they go on."""
+    intents = [f"{mode}-{number}" for mode in MODES for number in range(2)]
+    count = "SELECT sum(result::integer) FROM run_command_on_workers('SELECT count(*) FROM {}')".format
+    with ThreadPoolExecutor(6) as pool, suppress(psycopg.OperationalError), psycopg.connect(URL) as rival:
+        for intent in intents:
+            rival.execute("INSERT INTO entry VALUES (%s, 1)", [intent])
+            pool.submit(post, intent)
+        eventually(lambda: ask(count("pg_locks WHERE NOT granted")) == [(6,)])
+        # If one backend is killed, PostgreSQL ends all others at once, and recovers from its log.
+        rival.execute(f"COPY (SELECT) TO PROGRAM 'kill -9 {rival.info.backend_pid}'")
+    eventually(lambda: ask("SELECT recover_prepared_transactions()") and ask(count("pg_prepared_xacts")) == [(0,)])
+    return audit([(intent, receipt_for(intent)) for intent in intents])
+
+
+if __name__ == "__main__":
+    print(json.dumps(globals()[sys.argv[1]]()))

@@ -1,0 +1,49 @@
+"""Keys on Citus. These tests crash the coordinator: run them with ``-n0``, on a cluster that nobody needs.
+
+IDEMPOTENCY_CITUS lists a superuser's URLs of the coordinator and two workers, with commas and without a database.
+"""
+
+import os
+from urllib.parse import urlsplit
+from uuid import uuid4
+
+import pytest
+
+from .ledgers import FLAWLESS, Ledger, execute
+
+NODES = os.environ.get("IDEMPOTENCY_CITUS", "").split(",")
+
+pytestmark = [pytest.mark.thorough, pytest.mark.skipif(not NODES[0], reason="IDEMPOTENCY_CITUS names no cluster")]
+
+
+@pytest.fixture
+def cluster():
+    name = f"test_{uuid4().hex}"
+    for node in NODES:
+        execute(node, f"CREATE DATABASE {name}")
+        execute(f"{node}/{name}", "CREATE EXTENSION citus")
+        add = "citus_set_coordinator_host" if node == NODES[0] else "citus_add_node"
+        execute(f"{NODES[0]}/{name}", f"SELECT {add}(%s, %s)", [urlsplit(node).hostname, urlsplit(node).port or 5432])
+    yield f"{NODES[0]}/{name}"
+    for node in NODES:
+        execute(node, f"DROP DATABASE {name} WITH (FORCE)")
+
+
+@pytest.fixture
+def on_coordinator(cluster):
+    ledger = Ledger(cluster)
+    ledger.run("install")
+    execute(cluster, "SELECT create_distributed_table('entry', 'intent', shard_count => 4)")
+    return ledger
+
+
+def test_keys_on_the_coordinator_survive_its_crash_in_commit(on_coordinator):
+    assert on_coordinator.run("crash_in_commit") == FLAWLESS
+
+
+def test_without_the_trigger_effects_double_and_the_check_fails_until_migrate(on_coordinator):
+    execute(on_coordinator.url, "ALTER TABLE idempotency_key_in_flight DISABLE TRIGGER idempotency_two_phase")
+    assert on_coordinator.run("errors") == ["E080"]
+    assert on_coordinator.run("crash_in_commit")["doubled"]
+    on_coordinator.run("install")
+    assert on_coordinator.run("errors") == []
