@@ -30,6 +30,7 @@ from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
 from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
+from ..storage.galera import may_be_lost_race
 from ..storage.round_trips import savepoint_on
 from ..storage.transactions import has_lost_session, is_begun, require_commit
 from .blocks import Block
@@ -87,7 +88,8 @@ class TransactionalClaim(Claim):
             self.undo_writes()
         except DatabaseFailure:
             # The project gets the error of its handler. The broken transaction is rolled back at the end.
-            logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
+            if not may_be_lost_race(self.store.alias, error):  # That has undone them already.
+                logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
         # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
         if self.block.connection.connection is not driver and not self._has_closed_connection:
             self.has_lost_session = True
@@ -292,6 +294,7 @@ class TransactionalClaim(Claim):
             if not isinstance(error, Exception):
                 logger.warning("%s was interrupted at its COMMIT. A retry finds out its outcome.", self.row.id)
                 raise
+            self.refuse_if_outrun(error)
             try:
                 record = self.look_up(error)
             except OutcomeUnknown:

@@ -19,6 +19,7 @@ from django.db.models.functions import Now
 from ..core.errors import (
     BrokenTransaction,
     IdempotencyError,
+    InProgress,
     LeaseLost,
     OutcomeUnknown,
     SilentTooLong,
@@ -49,6 +50,7 @@ from ..storage.errors import (
     sqlstate,
     transient_cause,
 )
+from ..storage.galera import has_lost_race
 from ..storage.resets import Resets
 from ..storage.transactions import is_busy
 from .blocks import Block
@@ -297,8 +299,15 @@ class Claim:
         connection: Any = connections[self.store.alias]
         return isinstance(error, connection.Database.Error)
 
+    def refuse_if_outrun(self, error: BaseException) -> None:
+        """:raises InProgress: ``error`` has rolled back this attempt, and one on another node has the key."""
+        if has_lost_race(self.store.alias, self.row, error):
+            self.ended = RequestOutcome.CONFLICT
+            raise InProgress from error
+
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
+        self.refuse_if_outrun(error)
         first, is_of_driver = find_first_failure(error), self.is_of_driver(error)
         if (is_of_driver or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
             if may_follow_silence(first):

@@ -35,6 +35,7 @@ from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.connecting import drop_after, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
+from ..storage.galera import has_lost_race
 from ..storage.schema import explain_schema, is_missing
 from ..storage.transactions import is_used
 from .atomic import AtomicClaim
@@ -107,11 +108,12 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         if isinstance(error, DatabaseFailure) and not is_of_project:
             attempt.give_up(without_arguments(error))  # A guessed secret could be tested against the fingerprint.
             drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
-            _log_outage(alias, error)
-            reporter.report_arrival(RequestOutcome.UNAVAILABLE)
-            unavailable = StoreUnavailable(error_class(error))
-            unavailable.record_id = row.id
-            raise unavailable from error
+            refusal = InProgress() if has_lost_race(alias, row, error) else StoreUnavailable(error_class(error))
+            if isinstance(refusal, StoreUnavailable):
+                _log_outage(alias, error)
+            reporter.report_arrival(outcome_of(refusal))
+            refusal.record_id = row.id
+            raise refusal from error
         attempt.give_up(error)
         if isinstance(error, IdempotencyError):
             error.record_id = row.id

@@ -35,6 +35,7 @@ _STATES = {
     1041: "08004",  # the server has no memory for another session
     1043: "08004",  # the handshake has failed
     1045: "08004",  # access denied
+    1047: "08006",  # a node of Galera has no quorum, or is still joining
     1053: "57P01",  # the server is shut down
     1054: "42703",  # a column is missing
     1129: "08004",  # the host is blocked

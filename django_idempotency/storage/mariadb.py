@@ -20,6 +20,7 @@ from ..internals.django import db
 from ..models import IdempotencyKey
 from .dialects import DIALECTS
 from .errors import sqlstate
+from .galera import catch_up
 from .portable import PortableStore
 from .transactions import send_past_wrappers
 
@@ -90,10 +91,11 @@ class MariaDBStore(PortableStore):
 
     @contextmanager
     def _reading_committed(self) -> Iterator[None]:
-        """Open an ``atomic()`` block. If it begins a transaction, that is in READ COMMITTED."""
+        """Open an ``atomic()`` block. If it begins a transaction, that is in READ COMMITTED, and sees all commits."""
         connection = connections[self.alias]
-        if not connection.in_atomic_block:  # Whatever the settings say, the session may have another level.
-            with connection.cursor() as cursor:
+        if not connection.in_atomic_block:
+            catch_up(connection)
+            with connection.cursor() as cursor:  # Whatever the settings say, the session may have another level.
                 cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         with transaction.atomic(using=self.alias):
             yield
