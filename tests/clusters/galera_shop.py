@@ -30,6 +30,7 @@ def start(socket):
     settings.configure(
         ALLOWED_HOSTS=["testserver"],
         DATABASES={"default": {"ENGINE": "django.db.backends.mysql", "NAME": "shop", "USER": "root", "HOST": socket}},
+        IDEMPOTENCY={"COUNTS": False},  # Their writes can collide too, which is logged beside any request.
         INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "django_idempotency"],
         ROOT_URLCONF=__name__,
         SECRET_KEY="of a test",
