@@ -23,7 +23,7 @@ from django.utils.dateparse import parse_date, parse_datetime
 from ..core.wording import in_seconds, number_of, visible
 from ..monitoring import reconciling
 from ..monitoring.reconciling import Duplicates
-from . import reports
+from . import reports, unaccounted
 from .reports import Options, Output
 
 _SPAN = re.compile(r"(\d{1,5})([mhd])")
@@ -62,6 +62,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit", type=int, default=20, metavar="N", help="how many of each kind are listed (default: 20)"
     )
+    unaccounted.add_arguments(parser)
 
 
 def _moment(text: str) -> datetime:
@@ -83,6 +84,13 @@ def _moment(text: str) -> datetime:
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: no Reconciliation is declared, a database failed, there are duplicates, or a model was not
     compared."""
+    if any(options.get(name) is not None for name in ("against", "step", "field")):
+        unaccounted.run(output, options)
+    else:
+        _list_duplicates(output, options)
+
+
+def _list_duplicates(output: Output, options: Options) -> None:
     try:
         declared = reconciling.load_reconciliations()
     except ImproperlyConfigured as error:

@@ -40,6 +40,11 @@ class LostAnswers:
         self.doubts: dict[str, str] = {}
         """The calls of which that is unknown, and why."""
 
+    @property
+    def were_made(self) -> bool:
+        """Whether the request has called a system that takes keys."""
+        return bool(self._sends)
+
     @contextmanager
     def losing(self) -> Iterator[list[str]]:
         """Yield a list that gets the name of the call whose answer is lost in this block."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
@@ -25,6 +26,7 @@ from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..signals import counted
 from .lost_answers import LostAnswers
+from .lost_commits import losing_commits
 from .sending import Request, client_of, encode, make_stranger, send_in_threads, send_in_workers, why_one_connection
 
 
@@ -63,6 +65,7 @@ class RetrySafety:
         headers: Mapping[str, str] | None = None,
         format: str = "json",
         outside: Callable[[], int] | None = None,
+        sent: Callable[[], Sequence[object]] | None = None,
         other_data: Any = None,
         other_user: Any = None,
         other_headers: Mapping[str, str] | None = None,
@@ -78,6 +81,8 @@ class RetrySafety:
         :param outside: returns how often the view has called other systems or queued tasks, as your fakes of them
             count it. For an operation, count what the other system has done, such as its charges. Mails are always
             counted.
+        :param sent: returns all calls that your fakes have received, such as ``lambda: charge.call_args_list``. They
+            must be equal if a request runs from scratch after its commits are lost.
         :param other_data: a body that the endpoint must refuse under the same key. By default, ``data`` with one more
             field. Pass ``data`` itself if the policy compares only the key, such as the id of an event.
         :param other_user: a user who must not get the response. By default, a new one.
@@ -97,6 +102,8 @@ class RetrySafety:
         request = Request(method.upper(), url, *encode(data, format), headers={**key, **(headers or {})})
         stranger = other_user or make_stranger(user)
         trial = _Trial(request, client_of(user), effects, outside, kill)
+        if sent is not None:
+            trial.try_from_scratch(sent)
         trial.try_attempts(at_once)
         if other_data is None and isinstance(data, Mapping):
             other_data = {**data, "retry_safety": "another body"}
@@ -105,12 +112,13 @@ class RetrySafety:
         elif other_data != data:
             trial.try_other_body(replace(request, body=encode(other_data, format)[0]))
         trial.try_other_callers(user, stranger, other_headers and {**key, **other_headers})
-        if headers and other_headers is None:
-            trial.report.not_tried.append("another caller, if the headers name the caller: pass other_headers")
-        if outside is None:
-            trial.report.not_tried.append("calls of other systems, and tasks: pass outside")
-        if not kill:
-            trial.report.not_tried.append("a worker that is killed: pass kill=True")
+        left_out = {
+            "another caller, if the headers name the caller: pass other_headers": headers and other_headers is None,
+            "calls of other systems, and tasks: pass outside": outside is None,
+            "calls that differ after lost commits: pass sent": sent is None and trial.calls.were_made,
+            "a worker that is killed: pass kill=True": not kill,
+        }
+        trial.report.not_tried += (what for what, applies in left_out.items() if applies)
         if trial.obstacles:
             lines = [f"RetrySafety could not try on {trial.report.endpoint}:", *trial.obstacles]
             warnings.warn("\n  - ".join(lines), NotTriedWarning, stacklevel=2)
@@ -134,6 +142,24 @@ class _Trial:
         self.calls = LostAnswers(self.effects, self._count_outside)
         self.obstacles: list[str] = []
         """What could not be tried, although the arguments ask for it."""
+
+    def try_from_scratch(self, sent: Callable[[], Sequence[object]]) -> None:
+        """Run the request twice on databases that forget it, and compare what it sends."""
+        __tracebackhide__ = True
+        # Other systems remember these runs, and the later attempts must be new to them.
+        request = replace(self.request, headers={**self.request.headers, current().HEADER: str(uuid4())})
+        runs = []
+        for what in ("the request under a key of its own, whose commits are lost", "that request from scratch"):
+            with losing_commits():
+                earlier = len(sent())
+                self._note(what, [request.send(self.client)])
+                runs.append(list(sent())[earlier:])
+        for first, again in zip_longest(*runs):
+            if first != again:
+                self._fail(f"After lost commits, a call differs: first {first!r}, then {again!r}.", _DERIVE)
+        if not runs[0]:
+            self.obstacles.append("calls that differ after lost commits: sent() has returned no new call")
+        self.before = self.effects()
 
     def try_attempts(self, at_once: int) -> None:
         """Send the request until there is a response: first it fails, then it arrives several times, then again."""
@@ -293,6 +319,10 @@ _SEPARATE = (
 _SEND_KEY = (
     "Send the key that op.call passes to its function. If you do, let your fake of the other system answer a known key "
     "as it did before, and let outside count what it has done."
+)
+_DERIVE = (
+    "The other system would refuse it, or act twice. Send the key that op.call passes, and a reference from "
+    "op.derived_key(): no serial id, random value or time. Let sent() return every call, repeated ones too."
 )
 _COMPARE = (
     "Let the policy compare what matters. If it does, pass other_data that differs in that, or data itself if it "

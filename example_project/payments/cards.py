@@ -7,7 +7,7 @@ to the world outside until the processor has taken it from the card. What the ho
 from __future__ import annotations
 
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
 from django.db import transaction
 from django.utils import timezone
@@ -18,11 +18,11 @@ from .services import NotPossible
 
 
 @transaction.atomic
-def reserve(account: UUID | str, amount: int, *, reference: str = "") -> CardPayment:
+def reserve(account: UUID | str, amount: int, *, reference: str = "", pk: UUID | None = None) -> CardPayment:
     """Note that the processor is about to be asked."""
     receiver = Account.objects.get(pk=account, kind=Account.Kind.CUSTOMER)
     payment = CardPayment.objects.create(
-        account=receiver, amount=amount, currency=receiver.currency, reference=reference
+        pk=pk or uuid4(), account=receiver, amount=amount, currency=receiver.currency, reference=reference
     )
     external, held = _ends(payment)
     ledger.post(Transfer.Kind.RESERVE, {external: -amount, held: amount}, card_payment=payment)

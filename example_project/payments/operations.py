@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from functools import partial
 from typing import Any
+from uuid import UUID, uuid5
 
 from django.conf import settings
 from django.urls import reverse
@@ -45,12 +46,20 @@ def look_up(record: Record) -> Happened | DidNotHappen | Unknown:
 )
 def card_payment(op: Op, *, account: str, amount: int, reference: str, card: str) -> Answer:
     """Reserve, authorise, record. Each line is done once, whoever runs this and however often."""
-    payment = op.phase("reserve", lambda: str(cards.reserve(account, amount, reference=reference).pk))
+    payment = op.phase("reserve", lambda: str(cards.reserve(account, amount, reference=reference, pk=_number(op)).pk))
     try:
         charge = op.call("authorise", partial(authorise, payment, card, op.call_timeout))
     except Declined as declined:
         return op.finish(partial(_give_back, payment, declined.result), status=402)
     return op.finish(partial(_record, payment, charge), headers=[("Location", _path(payment))])
+
+
+def _number(op: Op) -> UUID:
+    """The number of the payment, which the processor gets. It is the same again if a failover loses the payment."""
+    number = UUID(op.derived_key("reserve"))
+    while CardPayment.objects.filter(pk=number).exists():  # An expired key may be used for a new payment.
+        number = uuid5(number, "next")
+    return number
 
 
 def authorise(payment: str, card: str, timeout: float, key: str) -> dict[str, Any]:

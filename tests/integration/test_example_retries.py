@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from unittest import mock
 
 import pytest
 
 from django_idempotency.checks.endpoints import find_endpoints
+from example_project.payments import processor
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory
 from example_project.payments.models import Account, Charge, Refund, Transfer
 from example_project.payments.webhooks import signed_headers
@@ -76,6 +78,15 @@ def test_an_endpoint_is_safe_to_retry(own_flush, retry_safety, control, prepare,
     account = AccountFactory(funds=100_00)
     url, request = prepare(account, control)
     retry_safety.check(url, kill=kill, **{"user": account.owner} | request)
+
+
+@pytest.mark.full
+def test_a_card_payment_sends_the_same_after_lost_commits(own_flush, retry_safety, control):
+    account = AccountFactory()
+    url, request = pay_by_card(account, control)
+    with mock.patch.object(processor, "charge", wraps=processor.charge) as charge:
+        report = retry_safety.check(url, user=account.owner, sent=lambda: charge.call_args_list, **request)
+    assert "from scratch: 201. Effects: 1" in str(report)
 
 
 def test_no_endpoint_is_left_out():

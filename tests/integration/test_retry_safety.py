@@ -196,6 +196,25 @@ def test_calls_that_send_their_derived_keys_pass_without_a_warning(check, bank, 
     assert len(charges) == 4, "two for each user who has paid"
 
 
+def test_a_serial_id_in_a_call_differs_after_lost_commits(fault_of):
+    sent = []
+
+    def view(request):
+        sent.append(User.objects.create(username="ann").pk)
+        return pay(request)
+
+    fault = fault_of(idempotent_view(endpoint="pay")(view), sent=lambda: sent)
+    assert f"a call differs: first {sent[0]}, then {sent[1]}." in fault
+    assert not User.objects.filter(username="ann").exists()
+
+
+def test_calls_that_were_not_compared_after_lost_commits_are_reported(check, bank):
+    charges, view = bank
+    assert "pass sent" in str(check(view, {"careless": None}, outside=charges.__len__))
+    with pytest.warns(NotTriedWarning, match="no new call"):
+        check(view, {"careless": None}, outside=charges.__len__, sent=list)
+
+
 def test_a_call_that_may_not_be_sent_again_is_a_warning(check, outside):
     view = idempotent_view(mode=IdempotencyMode.PHASED, endpoint="pay")(lambda _: JsonResponse(takes_no_keys().data))
     with pytest.warns(NotTriedWarning, match="takes no keys"):

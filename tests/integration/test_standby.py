@@ -2,29 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
-
 import pytest
 
-from example_project.demo.postgres import (
-    FAST_SETTINGS,
-    SETTINGS,
-    PostgresServer,
-    _as_server_user,
-    _end,
-    _nobody,
-    _serve,
-    _shared_tmp,
-    chosen_version,
-    find_binaries,
-)
-
-ROOT = Path(__file__).parents[2]
+from example_project.demo.postgres import PostgresServer
+from tests.support.hot_standby import manage, standby_of
 
 pytestmark = pytest.mark.thorough
 
@@ -38,31 +19,8 @@ def primary():
 
 @pytest.fixture
 def standby(primary):
-    """The URL of a server that follows the primary and can be read."""
-    home = Path(tempfile.mkdtemp(prefix="idempotency-standby-", dir=_shared_tmp()))
-    if os.geteuid() == 0:
-        shutil.chown(home, _nobody().pw_uid, _nobody().pw_gid)
-    binaries = find_binaries(chosen_version())
-    subprocess.run(
-        [binaries / "pg_basebackup", f"--dbname={primary}", f"--pgdata={home / 'data'}", "--write-recovery-conf",
-         "--checkpoint=fast", "--no-sync"],
-        check=True, capture_output=True, timeout=60, **_as_server_user(home),
-    )  # fmt: skip
-    port, server = _serve(home, binaries, SETTINGS | FAST_SETTINGS)
-    try:
-        yield f"{primary.rpartition(':')[0]}:{port}/postgres"
-    finally:
-        _end(server)
-        shutil.rmtree(home, ignore_errors=True)
-
-
-def manage(url, *arguments):
-    """A command of the example, in a process of its own."""
-    return subprocess.run(
-        [sys.executable, "-m", "django", *arguments],
-        env=os.environ | {"DATABASE_URL": url, "DJANGO_SETTINGS_MODULE": "example_project.settings"},
-        cwd=ROOT, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+    with standby_of(primary) as url:
+        yield url
 
 
 def test_it_is_told_from_its_primary_and_what_would_write_there_says_so(primary, standby):

@@ -12,6 +12,56 @@ TUTORIAL = REPOSITORY / "docs/tutorial/index.md"
 CARD_PAYMENTS = REPOSITORY / "docs/tutorial/card-payments.md"
 LOOK = "import django_idempotency; print(django_idempotency.__file__)"
 
+CHECK_WITH_THE_KIT = """
+```python
+# payments/tests.py
+from unittest import mock
+from uuid import uuid4
+
+from django.contrib.auth.models import User
+from django.test import TestCase
+from django_idempotency.testing import RetrySafety
+
+from . import processor
+from .models import CardPayment
+
+send = processor.charge
+
+
+class PaymentTests(TestCase):
+    def check(self, charge, **how):
+        with mock.patch.object(processor, "charge", charge):
+            RetrySafety().check(
+                "/api/card-payments/", {"amount": 1, "card": "tok_good"}, user=User.objects.create(username="ann"),
+                effects=CardPayment.objects.count, at_once=1, **how,
+            )
+
+    def test_the_payment_passes(self):
+        spy = mock.Mock(wraps=send)
+        self.check(spy, sent=lambda: spy.call_args_list)
+
+    def test_a_random_key_fails(self):
+        with self.assertRaisesRegex(AssertionError, "'authorise' was sent again, and taken for a new one"):
+            self.check(lambda *body, key, timeout: send(*body, key=str(uuid4()), timeout=timeout))
+
+    def test_a_serial_reference_fails(self):
+        spy = mock.Mock(wraps=send)
+        with self.assertRaisesRegex(AssertionError, "After lost commits, a call differs"):
+            self.check(
+                lambda _, *rest, **how: spy(CardPayment.objects.get().pk, *rest, **how), sent=lambda: spy.call_args_list
+            )
+```
+
+```sh
+python manage.py test payments > tests.log 2>&1 && grep '^Ran' tests.log || cat tests.log
+grep -x OK tests.log
+```
+
+```text
+Ran 3 tests in …
+OK
+```
+"""
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
@@ -31,6 +81,7 @@ def test_the_tutorial_of_card_payments_works_as_it_says(tmp_path: Path, installe
     reader = Walkthrough(tmp_path, installed_wheel)
     try:
         reader.follow(CARD_PAYMENTS.read_text(encoding="utf-8"))
+        reader.follow(CHECK_WITH_THE_KIT)
     finally:
         reader.close()
 
