@@ -32,6 +32,7 @@ from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
 from ..storage.galera import may_be_lost_race
 from ..storage.round_trips import savepoint_on
+from ..storage.standbys import require_replicated
 from ..storage.transactions import has_lost_session, is_begun, require_commit
 from .blocks import Block
 from .claim import Claim, HandlerResult, SilenceLimit, is_rolled_back
@@ -127,6 +128,8 @@ class TransactionalClaim(Claim):
             self._confirm(partial(self._commit, result), hooks)
         self.log_sealed(response)
         hit_failpoint("after_commit")
+        if self.block.outermost:
+            require_replicated(self.connection)
 
     def _abandon(self, error: BaseException | None) -> None:
         """Roll back and release the key.

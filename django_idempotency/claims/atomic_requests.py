@@ -12,8 +12,10 @@ from contextlib import ExitStack
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..conf import current
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
+from ..storage.connecting import drop_if_read_only
 from ..storage.transactions import (
     check_constraints,
     close_if_left_open,
@@ -107,6 +109,8 @@ class AtomicRequests(RequestTransactions):
             if self.are_left(connections[alias]):
                 self.blocks[alias] = Block(connections[alias], self._of_django[alias])
         self.roll_back()
+        for alias in self._of_django.keys() & current().DATABASES:
+            drop_if_read_only(connections[alias])
 
     def give_back(self) -> None:
         for alias, atomic in self._of_django.items():

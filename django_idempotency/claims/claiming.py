@@ -33,10 +33,11 @@ from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
-from ..storage.connecting import drop_after, drop_lost_sessions
+from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
 from ..storage.galera import has_lost_race
 from ..storage.schema import explain_schema, is_missing
+from ..storage.standbys import primaries, require_replicated
 from ..storage.transactions import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
@@ -103,6 +104,8 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request)
             hit_failpoint("after_claim")
+        if replay is not None and not _is_inside_claim(attempt):
+            require_replicated(attempt.connection)
     except BaseException as error:
         is_of_project = transactions.has_project_failed or is_in_broken_transaction(error)
         if isinstance(error, DatabaseFailure) and not is_of_project:
@@ -115,6 +118,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
             refusal.record_id = row.id
             raise refusal from error
         attempt.give_up(error)
+        drop_if_read_only(connections[alias])
         if isinstance(error, IdempotencyError):
             error.record_id = row.id
             _log_refusal(row.id, error)
@@ -126,6 +130,12 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
+
+
+def _is_inside_claim(attempt: Claim) -> bool:
+    """Return ``True`` in the transaction of another claim, which will wait for the standby, ``False`` otherwise."""
+    outer = find_current_claim() if attempt.transactions.has_caller else None
+    return outer is not None and outer.connection is attempt.connection and not outer.transactions.has_caller
 
 
 def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
@@ -181,6 +191,7 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
 def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the recorded response, or None. Not by a claim, which would take the key if its record has expired."""
     store, row = attempt.store, attempt.row
+    store.now()  # No claim has told whether there is a standby.
     is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()
     record = store.find(row.id) if is_kept else None
     return None if record is None else _read_replay(record, attempt, request)
@@ -189,6 +200,7 @@ def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
 def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the recorded response, or None if this request owns the key now and its handler may run."""
     answer = attempt.try_claim()
+    primaries[attempt.connection] = answer.primary
     if answer.verdict is Verdict.WAITED:
         raise InProgress
     if answer.verdict is Verdict.WRONG_ISOLATION:

@@ -31,6 +31,7 @@ from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import error_class, may_follow_silence
+from ..storage.standbys import require_replicated
 from ..storage.transactions import has_lost_session
 from .claim import HandlerResult
 from .leased import CommittedClaim
@@ -152,6 +153,8 @@ class PhasedClaim(CommittedClaim):
         self._abandon(result.exception)
         if self.sealed is None:
             self.require_session()
+        else:
+            require_replicated(self.connection)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
         # Some projects send each refusal with status 200.
         is_success = result.status < 400 and (declared_status(result.exception) or result.status) < 400

@@ -145,6 +145,8 @@ class ClaimAnswer:
     record: Record | None = None
     session: int | None = None
     """The session of the server that has made the claim, where another connection can see its transactions."""
+    primary: str | None = None
+    """Identifies the server, if its commits wait for a standby."""
 
 
 @dataclass(slots=True)

@@ -37,6 +37,7 @@ from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..internals.django.db import within_test_case
 from ..storage.errors import is_out_of_reach
+from ..storage.standbys import require_replicated
 from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit
 from ..tracing import trace_step
 from .answers import (
@@ -199,6 +200,14 @@ class Op:
         if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
             self._set_progress(self._advance(before))
         self._require_same_connection()
+        try:
+            require_replicated(connections[self._claim.store.alias])
+        except OutcomeUnknown:
+            try:
+                self._set_progress(self._advance(before))
+            finally:  # The operation may catch the error, and must not go on without its call.
+                self._claim.unconfirmed = UnconfirmedCommit(f"the call {name!r} on a standby")
+            raise
         return step
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:

@@ -11,11 +11,13 @@ from functools import partial
 
 from django.db import connections
 
+from ..core.errors import OutcomeUnknown
 from ..encryption import decrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage import staged_tasks
 from ..storage.errors import error_class
+from ..storage.standbys import require_replicated
 from .queues import BrokerUnreachable, Message, unpack
 from .tenants import send_in_schemas
 from .threads import send_within, try_to_send
@@ -36,11 +38,17 @@ class Patience:
     """How much longer the tasks of one COMMIT may hold the response."""
 
     seconds: float = 1.0
+    is_replicated: bool | None = None
+    """None until the first task has waited for the standby."""
 
 
 def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
     """Try to send a task. This raises nothing, because its effect is committed."""
     try:
+        if patience.is_replicated is None:
+            patience.is_replicated = _is_replicated(alias)
+        if not patience.is_replicated:
+            return
         message, began = _read(row), time.monotonic()
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
         if message.broker is None or connections[alias].in_atomic_block:
@@ -66,6 +74,10 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
     if not staged_tasks.has_any(alias):
         return counted
     while rows := staged_tasks.take_due(alias, without=unreachable):
+        if not _is_replicated(alias):
+            staged_tasks.give_back(alias, rows)
+            counted["tasks_kept"] += len(rows)
+            break
         attempts = _send_batch(rows)
         _record(alias, attempts)
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
@@ -74,6 +86,14 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
         if should_stop():
             break
     return counted
+
+
+def _is_replicated(alias: str) -> bool:
+    try:
+        require_replicated(connections[alias])
+    except OutcomeUnknown:
+        return False
+    return True
 
 
 def _send_batch(rows: Sequence[StagedTask]) -> Attempts:

@@ -46,7 +46,7 @@ from ..operations.terms import restore_terms
 from ..signals import report
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
-from ..storage.connecting import drop_if_broken, repeat_if_broken
+from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..storage.errors import error_class
 from ..storage.transactions import not_left_open, time_limit
 from .view_codecs import find_view_codec
@@ -113,6 +113,7 @@ def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
     """
     load_operations()
     refuse_outer_block(connections[alias])
+    drop_if_read_only(connections[alias])
     repeat_if_broken(connections[alias], partial(_require_unlocked, alias))
     _record_history(alias)
     store = store_for(alias)

@@ -183,7 +183,10 @@ class Store(Protocol):
         ...
 
     def now(self) -> float:
-        """Return the time in seconds since the epoch, by the clock that measures leases."""
+        """Return the time in seconds since the epoch, by the clock that measures leases.
+
+        On PostgreSQL, this also brings ``standbys.primaries`` up to date.
+        """
         ...
 
     def find(self, id: UUID) -> Record | None:

@@ -31,7 +31,21 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
         # If Django tested it, PyMySQL 1.1 would connect anew, with the server's isolation level. Autocommit could be
         # off then, so that the writes of later requests would not be committed.
         connection.close()
+    drop_if_read_only(connection)
     connection.close_if_unusable_or_obsolete()
+
+
+def drop_if_read_only(connection: BaseDatabaseWrapper) -> None:
+    """Close a connection to a former primary of PostgreSQL, which passes each health check. This sends nothing."""
+    driver = connection.connection
+    if connection.vendor != "postgresql" or driver is None or driver.closed:
+        return
+    if "on" in map(driver.info.parameter_status, ("in_hot_standby", "default_transaction_read_only")):
+        if connection.in_atomic_block:
+            db.close_after_request(connection)
+        else:
+            driver.close()  # A pool would hand it out again.
+            connection.close()
 
 
 def drop_lost_sessions() -> None:

@@ -36,6 +36,7 @@ from .base import NEVER, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .errors import JUST_MOVING, sqlstate, transient_cause
 from .round_trips import execute_second, may_send_commit, stopped_before_commit
+from .standbys import PRIMARY, primaries
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
@@ -58,7 +59,7 @@ SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLo
     ) > 0
 FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
 """
-_NOW = "SELECT extract(epoch FROM clock_timestamp())::float8"
+_NOW = f"SELECT extract(epoch FROM clock_timestamp())::float8, {PRIMARY}"  # noqa: S608
 _STALE = """
 FROM idempotency_key_in_flight AS k
 WHERE k.lease_expires_at + make_interval(secs => coalesce(k.stale_after, %s)) <= clock_timestamp()
@@ -119,10 +120,10 @@ class PostgresStore:
             then=then,
         )
         arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
-        answer, body, session = self._row(statement, arguments, first=first, may_begin=then is not None)
+        answer, body, session, primary = self._row(statement, arguments, first=first, may_begin=then is not None)
         if answer.startswith("{"):
-            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body))
-        return ClaimAnswer(Verdict(answer), session=session)
+            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), primary=primary)
+        return ClaimAnswer(Verdict(answer), session=session, primary=primary)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
         # In autocommit, the statement is a transaction of its own. In most projects that is READ COMMITTED.
@@ -286,7 +287,8 @@ class PostgresStore:
         return bool(self._value(_HAS_WRITTEN, (count_savepoints(connections[self.alias]),)))
 
     def now(self) -> float:
-        return float(self._value(_NOW, ()))
+        now, primaries[connections[self.alias]] = self._row(_NOW, ())
+        return float(now)
 
     def find(self, id: UUID) -> Record | None:
         found = self._row(_FIND, (id,))
@@ -339,7 +341,7 @@ def _claim_statement(
 ) -> str:
     terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {_milliseconds(max_wait)}, '{retention:f} s'"
     session = "pg_backend_pid()" if silence is None else _limit_silence(silence)
-    claim = f"SELECT answer, body, {session} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
+    claim = f"SELECT answer, body, {session}, {PRIMARY} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
     return f"{claim}; {then}" if then else claim
 
 

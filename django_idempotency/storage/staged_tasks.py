@@ -8,10 +8,12 @@ from datetime import timedelta
 
 from django.db import connections, transaction
 from django.db.models import Count, F, Min, Q, QuerySet, Value
+from django.db.models.expressions import RawSQL
 
 from ..models import StagedTask
 from .ages import span
 from .dialects import Later, Now
+from .standbys import PRIMARY, primaries
 from .transactions import time_limit
 
 _BATCH = 200
@@ -21,8 +23,21 @@ _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
 
 _FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
 
+# The ORM cannot return an expression from an INSERT.
+_ADD = f"""
+INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error)
+VALUES (%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')
+RETURNING {PRIMARY}
+"""  # noqa: S608 - nothing of a caller's
+
 
 def add(alias: str, row: StagedTask) -> None:
+    connection = connections[alias]
+    if connection.vendor == "postgresql":
+        with connection.cursor() as cursor:
+            cursor.execute(_ADD, (row.pk, row.kind, row.name, row.message, _LEFT_TO_SENDER))
+            (primaries[connection],) = cursor.fetchone()
+        return
     row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
     StagedTask.objects.using(alias).bulk_create([row])
 
@@ -33,9 +48,13 @@ def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
     :param without: the names of tasks to leave.
     """
     due = StagedTask.objects.using(alias).filter(due_at__lte=Now()).exclude(name__in=without)
+    connection = connections[alias]
+    due = due.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
     with transaction.atomic(using=alias):
         rows = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
         _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
+    if rows:
+        primaries[connection] = vars(rows[0])["primary"]
     return rows
 
 

@@ -1,0 +1,117 @@
+"""Wait until a synchronous standby of PostgreSQL has what a connection has written or read.
+
+A COMMIT becomes visible without the standby if its wait is cancelled, its session ends, or the server restarts. A
+standby receives commits in order, so one more COMMIT whose wait succeeds vouches for all before it.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import nullcontext
+from selectors import EVENT_READ, DefaultSelector
+from time import monotonic
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db import Error as DatabaseFailure
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..core.errors import LoggableError, OutcomeUnknown
+from ..internals.django.db import within_test_case
+from .connecting import drop_if_read_only, own_connection
+from .errors import error_class
+
+logger = logging.getLogger("django_idempotency")
+
+LONGEST_WAIT = 2.0
+
+_SERVER = "extract(epoch FROM pg_postmaster_start_time())::text"
+
+PRIMARY = (
+    "CASE WHEN current_setting('synchronous_standby_names') <> '' "
+    f"AND current_setting('synchronous_commit') NOT IN ('local', 'off') THEN {_SERVER} END"
+)
+"""SQL that identifies the server if its commits wait for a standby. It travels with statements that are sent anyway."""
+
+primaries: WeakKeyDictionary[BaseDatabaseWrapper, str | None] = WeakKeyDictionary()
+"""The last value of ``PRIMARY`` on each connection."""
+
+# Only a transaction that has written to the log waits. A message does so without a table or a lock.
+_COMMIT = (
+    f"SELECT {_SERVER}, set_config('client_min_messages', 'warning', true), "
+    "pg_logical_emit_message(true, 'django_idempotency', '')"
+).encode()
+
+
+class NotReplicated(LoggableError):
+    def __init__(self, cause: str) -> None:
+        super().__init__(f"no synchronous standby has confirmed the last commits: {cause}")
+
+
+def require_replicated(connection: BaseDatabaseWrapper) -> None:
+    """Call this before anybody outside the database learns of a commit.
+
+    :raises OutcomeUnknown: a failover could still lose it.
+    """
+    primary = primaries.get(connection)
+    if primary is None or within_test_case(connection):
+        return
+    try:
+        with own_connection(connection.alias) if connection.in_atomic_block else nullcontext(connection) as idle:
+            doubt = _find_doubt(idle, primary)
+    except DatabaseFailure as error:
+        doubt = error_class(error)
+    if doubt:
+        drop_if_read_only(connection)
+        cause = NotReplicated(doubt)
+        logger.error("On %r, %s.", connection.alias, cause)
+        raise OutcomeUnknown from cause
+
+
+def _find_doubt(connection: BaseDatabaseWrapper, primary: str) -> str | None:
+    """Commit a transaction. Return why that proves nothing, or None."""
+    connection.ensure_connection()
+    driver: Any = connection.connection
+    warned_by: list[str] = []
+
+    def note(notice: Any) -> None:
+        warned_by.append(notice.source_function)  # The text may be translated.
+
+    driver.add_notice_handler(note)
+    try:
+        with connection.wrap_database_errors:
+            # By libpq, because neither statement_timeout nor a cursor can limit the wait of a COMMIT.
+            driver.pgconn.send_query(_COMMIT)
+            results = _read_results(driver.pgconn)
+            if results is None:
+                driver.cancel_safe(timeout=LONGEST_WAIT)  # The session would wait on, even without its client.
+                if _read_results(driver.pgconn) is None:
+                    connection.close()
+                return f"no answer within {LONGEST_WAIT:g} s"
+    except BaseException:
+        connection.close()
+        raise
+    finally:
+        driver.remove_notice_handler(note)
+    if errors := b"".join(result.error_message for result in results):
+        return errors.decode(errors="replace").strip()
+    if "SyncRepWaitForLSN" in warned_by:
+        return "the wait was cancelled"
+    # A pooler can lead to a new primary without an error. Its standby cannot vouch for what the former one had.
+    return None if results[0].get_value(0, 0) == primary.encode() else "the primary has changed or restarted"
+
+
+def _read_results(pgconn: Any) -> list[Any] | None:
+    """Return the results of the statement that was sent, or None if it has not ended in time."""
+    results: list[Any] = []
+    deadline = monotonic() + LONGEST_WAIT
+    with DefaultSelector() as selector:
+        selector.register(pgconn.socket, EVENT_READ)
+        while True:
+            while pgconn.is_busy():
+                if not selector.select(deadline - monotonic()):
+                    return None
+                pgconn.consume_input()
+            if (result := pgconn.get_result()) is None:
+                return results
+            results.append(result)
