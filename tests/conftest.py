@@ -26,7 +26,7 @@ DATABASE = pytest.StashKey[str]()
 TIERS = ("quick", "wide", "full", "thorough")
 """Each has the tests of those before it. A test belongs to the first, unless it is marked with the name of another."""
 
-LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "extras": "full"}
+LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "clusters": "thorough", "extras": "full"}
 """Not even imported before these tiers: they need packages and services that most machines lack."""
 
 MOST_WORKERS = 4
