@@ -111,7 +111,7 @@ class _ViewDoor(Door):
 
 
 def _guard_async(view: Callable[..., Awaitable[HttpResponseBase]], named: Any, policy: IdempotencyPolicy) -> Any:
-    in_thread = to_async(_guard(to_sync(view), named, policy))
+    in_thread: Callable[..., Awaitable[HttpResponseBase]] = to_async(_guard(to_sync(view), named, policy))
     refuse_or_count = sync_to_async(_guard(lambda *_, **__: None, named, policy))
 
     async def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
