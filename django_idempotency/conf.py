@@ -96,6 +96,12 @@ def _aliases(name: str, value: object) -> tuple[str, ...]:
     return aliases
 
 
+def _flat_aliases(name: str, value: object) -> tuple[str, ...]:
+    if not django_settings.USE_TZ:
+        raise PolicyError(f"{name} needs USE_TZ = True: leases cannot be measured in local time.")
+    return _aliases(name, value)
+
+
 def _header_name(name: str, value: object) -> str:
     header = text(name, value)
     if not all(character.isascii() and (character.isalnum() or character == "-") for character in header):
@@ -204,6 +210,12 @@ SETTINGS: dict[str, Setting] = {
         timedelta(days=7),
         _positive,
         "The longest retention of any policy. Partitions are made this far ahead, in eight intervals of whole days.",
+    ),
+    "FLAT_DATABASES": Setting(
+        None,
+        _flat_aliases,
+        "Aliases of PostgreSQL whose keys migrate moves into a table without partitions, for Citus.",
+        kind=tuple,
     ),
     "FIRST_SENT_HEADER": Setting(
         None, _header_name, "Request header in which clients send the time of their first attempt. None: they do not."

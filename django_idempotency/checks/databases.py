@@ -18,12 +18,13 @@ from ..retention.intervals import alarming_reach, needed_reach
 from ..retention.partitions import read_reach
 from ..storage import inspection
 from ..storage.errors import error_class, sqlstate
+from ..storage.layouts import is_flat
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transactions import time_limit
 from .health import health, is_migrating, is_testing
 from .ids import found
-from .layouts import separate_commits
+from .layouts import other_layout, separate_commits
 from .terms import Terms, alias_of, isolation
 
 _APP = "django_idempotency"
@@ -82,7 +83,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
         write_nothing(connection)
     faults = list(_table(connection, terms)) if connection.vendor == "postgresql" else []
     yield from faults
-    can_be_read = not any(str(fault.id).endswith(("E032", "E035")) for fault in faults)
+    can_be_read = not any(str(fault.id).endswith(("E032", "E035", "E081")) for fault in faults)
     # Where tests are to run, nobody sweeps.
     if can_be_read and not is_migrating() and not is_testing():
         if connection.vendor == "postgresql":
@@ -151,7 +152,12 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
 
 
 def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
-    alias, layout = connection.alias, inspection.layout(connection)
+    alias, flat = connection.alias, inspection.flat_layout(connection)
+    # Without migrations, Django creates a plain table too, and no function.
+    if (flat is None) if is_flat(alias) else (flat and not flat.missing):
+        yield from other_layout(alias)
+        return
+    layout = flat if flat and is_flat(alias) else inspection.layout(connection)
     if layout.missing:
         yield from _lacking(alias, layout.missing)
         return
@@ -167,7 +173,8 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
             "ROW LEVEL SECURITY.",
         )
         return
-    yield from _cover(alias, read_reach(connection), layout.may_create, terms)
+    if not flat:
+        yield from _cover(alias, read_reach(connection), layout.may_create, terms)
 
 
 def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:

@@ -82,7 +82,7 @@ def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
         yield from failing_endpoints()
     yield from _pruning(connection.alias)
-    if connection.vendor == "postgresql":
+    if store_for(connection.alias).partitioned:
         yield from _vacuum(connection)
 
 

@@ -9,6 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.wording import advise_to_migrate
 from ..storage import citus
+from ..storage.layouts import is_flat
 from .health import is_migrating
 from .ids import found
 
@@ -16,12 +17,25 @@ from .ids import found
 def separate_commits(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     if is_migrating() or not citus.is_installed(connection):
         return
-    tables = list(citus.find_unguarded(connection))
-    hint = f"{advise_to_migrate(connection.alias)} That adds triggers for two-phase commit."
+    if is_flat(connection.alias):
+        tables = citus.find_unmanaged(connection)
+        hint = "Put only the tenant's schema into the search_path, and call citus_schema_distribute() for it."
+    else:
+        tables = list(citus.find_unguarded(connection))
+        hint = f"{advise_to_migrate(connection.alias)} That adds triggers for two-phase commit."
     if tables:
         yield found(
             "E080",
             f"On {connection.alias!r}, Citus commits {', '.join(tables)} apart from the tables on its workers. A crash "
             "can double or lose an effect.",
             hint,
+        )
+
+
+def other_layout(alias: str) -> Iterator[CheckMessage]:
+    if not is_migrating():
+        yield found(
+            "E081",
+            f"The table of keys on {alias!r} is not as IDEMPOTENCY['FLAT_DATABASES'] says.",
+            advise_to_migrate(alias) if is_flat(alias) else f"It has no partitions. List {alias!r} there.",
         )

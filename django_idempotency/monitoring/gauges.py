@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Q
 
 from ..retention import partitions
+from ..storage import store_for
 from ..storage.ages import claim_conditions, claims_in_flight, is_stale, needs_review
 from ..storage.staged_tasks import measure_backlog
 from ..storage.transactions import time_limit
@@ -60,7 +61,7 @@ def gauges(connection: BaseDatabaseWrapper) -> Gauges:
             needs_review=Count("pk", filter=needs_review()),
         )
         backlog = measure_backlog(connection.alias)
-        if connection.vendor == "postgresql":
+        if store_for(connection.alias).partitioned:
             with connection.cursor() as cursor:
                 cursor.execute(_STORED)
                 size, sealed = cursor.fetchone()

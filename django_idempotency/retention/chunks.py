@@ -15,6 +15,7 @@ from django.db.models.lookups import Exact
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
+from ..storage import store_for
 from ..storage.ages import claims_in_flight
 from .partitions import utc
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 # A chunk on PostgreSQL. It has 64 MiB, which a slow disk reads within a second.
 _BLOCKS = 8192
-# A chunk on SQLite and MariaDB.
+# A chunk of a table without partitions.
 _ROWS = 50_000
 
 # The end of each partition, or of the table, that ``latest`` returns: some ten thousand records, read in milliseconds.
@@ -43,7 +44,7 @@ def split(connection: BaseDatabaseWrapper) -> list[Keys]:
 
     A record that is sealed afterwards may be in none of them.
     """
-    if connection.vendor == "postgresql":
+    if store_for(connection.alias).partitioned:
         return [chunk for partition, size in _partitions(connection) for chunk in _split(partition, size)]
     sealed, chunks, rest = _sealed(connection), [], Q()
     # By the only index, so that no statement reads the rows of other chunks.
@@ -57,7 +58,7 @@ def split(connection: BaseDatabaseWrapper) -> list[Keys]:
 def latest(connection: BaseDatabaseWrapper) -> list[Keys]:
     """Return the latest sealed records. On PostgreSQL, they are at the end of each partition, since nearly none is
     deleted singly."""
-    if connection.vendor == "postgresql":
+    if store_for(connection.alias).partitioned:
         found = _partitions(connection)
         return [partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))) for partition, size in found if size]
     sealed = _sealed(connection)

@@ -21,6 +21,7 @@ from ..core.errors import StoreUnavailable
 from ..core.states import State
 from ..storage import inspection
 from ..storage.errors import error_class
+from ..storage.layouts import is_flat
 from . import partitions
 from .intervals import Interval, find_missing, needed_reach, reach_of
 
@@ -119,6 +120,8 @@ def make_for_fixture(instance: Any, raw: bool, using: str, **_: Any) -> None:
     """
     connection, expiry = connections[using], instance.expires_at
     if not (raw and connection.vendor == "postgresql" and instance.state == State.SEALED.value and expiry):
+        return
+    if is_flat(using):
         return
     if timezone.is_naive(expiry):
         expiry = timezone.make_aware(expiry, timezone.get_default_timezone())

@@ -9,6 +9,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from .base import Store
+from .layouts import is_flat
 
 
 @cache
@@ -18,6 +19,10 @@ def store_for(alias: str) -> Store:
     :raises ImproperlyConfigured: this kind of database is not supported.
     """
     vendor = connections[alias].vendor
+    if is_flat(alias):
+        from .flat import FlatStore
+
+        return FlatStore(alias)
     store = _store_class(vendor)
     if store is None:
         raise ImproperlyConfigured(

@@ -57,3 +57,21 @@ def install_triggers(connection: BaseDatabaseWrapper) -> None:
             cursor.execute("SET LOCAL lock_timeout = '5s'")  # Requests queue behind this transaction.
             for statement in _GUARD:
                 cursor.execute(statement.format(schema=schema, table=table, events=_EVENTS[table]))
+
+
+# Whole tables on one node have the method 'n' and the model 's'. Extensions may keep tables that nobody writes to.
+_UNMANAGED = """
+SELECT relname FROM pg_class AS c LEFT JOIN pg_dist_partition ON logicalrelid = c.oid
+WHERE relkind IN ('r', 'p')
+    AND relnamespace IN (SELECT oid FROM pg_namespace WHERE nspname = ANY (current_schemas(false)))
+    AND (logicalrelid IS NULL OR relname = 'idempotency_key' AND (partmethod, repmodel) <> ('n', 's'))
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
+ORDER BY 1
+"""
+
+
+def find_unmanaged(connection: BaseDatabaseWrapper) -> list[str]:
+    """Return the tables on the search path that Citus does not manage, and that of the keys if it is spread out."""
+    with connection.cursor() as cursor:
+        cursor.execute(_UNMANAGED)
+        return [row[0] for row in cursor.fetchall()]

@@ -89,6 +89,19 @@ WHERE row_security_active(name) AND NOT EXISTS (
 )
 """
 
+_FLAT = """
+SELECT
+    to_regclass('idempotency_key_in_flight') IS NULL
+        AND EXISTS (SELECT FROM pg_index WHERE indrelid = keys AND indisprimary AND indisvalid),
+    to_regproc('idempotency_limit_silence_v2') IS NOT NULL,
+    ARRAY(
+        SELECT privilege || ' on idempotency_key'
+        FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS privilege
+        WHERE NOT has_table_privilege(keys, privilege)
+    )
+FROM to_regclass('idempotency_key') AS keys
+"""
+
 _MAY_CREATE = """
 SELECT pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(c.relnamespace, 'CREATE')
 FROM pg_class AS c WHERE c.oid = 'idempotency_key_sealed'::regclass
@@ -118,6 +131,15 @@ def layout(connection: BaseDatabaseWrapper) -> Layout:
         cursor.execute(_DENIED, {"counts": current().COUNTS, "functions": functions})
         denied = tuple(row[0] for row in cursor.fetchall())
     return Layout((), denied, may_create=may_create(connection))
+
+
+def flat_layout(connection: BaseDatabaseWrapper) -> Layout | None:
+    """Return ``None`` unless the only keys on the search path are in a plain table with a primary key."""
+    with connection.cursor() as cursor:
+        cursor.execute(_FLAT)
+        is_flat, has_function, denied = cursor.fetchone()
+    missing = () if has_function else ("the function idempotency_limit_silence_v2",)
+    return Layout(missing, tuple(denied), may_create=False) if is_flat else None
 
 
 def lock_like_a_claim(connection: BaseDatabaseWrapper) -> None:

@@ -6,6 +6,7 @@ from typing import Any
 from uuid import UUID
 
 from . import mariadb
+from .layouts import is_flat
 
 # A row may be locked because its owner is sealing it, or because its expired lease is being taken over. SKIP LOCKED
 # keeps that from delaying the renewal of all other leases.
@@ -21,6 +22,12 @@ renewed AS (
 )
 SELECT id FROM idempotency_key_in_flight JOIN lease USING (id, owner_token)
 """
+
+_OWNED_FLAT = "SELECT id FROM idempotency_key WHERE id = %s AND owner_token = %s AND state = 'in_flight'"
+_RENEW_FLAT = f"""
+UPDATE idempotency_key SET lease_expires_at = statement_timestamp() + make_interval(secs => %s)
+WHERE id IN ({_OWNED_FLAT} FOR NO KEY UPDATE SKIP LOCKED)
+"""  # noqa: S608 - nothing of a caller's
 
 
 def sessions_in_transaction(connection: Any) -> set[int]:
@@ -52,14 +59,24 @@ def renewable(connection: Any) -> bool:
 
 
 def renew(connection: Any, leases: list[tuple[UUID, UUID, float]]) -> set[UUID]:
-    """Extend leases, given as (id, owner token, seconds), in one statement that waits for no row.
+    """Extend leases, given as (id, owner token, seconds), and wait for no row.
 
     :returns: the ids that still have this owner token, also of rows that were locked.
     """
     if connection.vendor == "mysql":
         return mariadb.renew(connection, leases)
+    if is_flat(connection.alias):
+        return {lease[0] for lease in leases if _renew_flat(connection, *lease)}
     ids, tokens, seconds = zip(*leases, strict=True)
     with connection.cursor() as cursor:
         # psycopg refuses a list that has both an int and a float.
         cursor.execute(_RENEW, (list(ids), list(tokens), [float(each) for each in seconds]))
         return {row[0] for row in cursor.fetchall()}
+
+
+def _renew_flat(connection: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
+    with connection.cursor() as cursor:
+        cursor.execute(_RENEW_FLAT, (float(seconds), id, owner_token))
+        if not cursor.rowcount:
+            cursor.execute(_OWNED_FLAT, (id, owner_token))
+        return bool(cursor.rowcount)

@@ -6,6 +6,7 @@ does not get it within the time-out of the connection is refused as unavailable.
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta, timezone
 from functools import partial
 from uuid import UUID
@@ -70,15 +71,21 @@ class PortableStore:
             claimed_at=now,
             lease_expires_at=now + timedelta(seconds=claim.lease),
         )
+        if self._insert(row):
+            return ClaimAnswer(Verdict.CLAIMED)
+        standing = self._standing(claim.id, now)
+        return ClaimAnswer(Verdict.FOUND if standing else Verdict.WAITED, standing)
+
+    def _insert(self, row: IdempotencyKey) -> bool:
+        """Return ``False`` if a rival was first, ``True`` otherwise."""
         try:
             with transaction.atomic(using=self.alias):
                 self._keys.bulk_create([row])  # sends no signals
         except IntegrityError:
             # If the session has ended since, the next statement says so. Django would call the block broken.
             transaction.set_rollback(False, using=self.alias)
-            standing = self._standing(claim.id, now)
-            return ClaimAnswer(Verdict.FOUND if standing else Verdict.WAITED, standing)
-        return ClaimAnswer(Verdict.CLAIMED)
+            return False
+        return True
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
         with transaction.atomic(using=self.alias):
@@ -95,8 +102,13 @@ class PortableStore:
     ) -> bool:
         return False
 
-    def watch_transaction(self, seconds: float) -> None:
+    def watch_transaction(self, seconds: float) -> int | None:
         """Do nothing. A process that dies frees its locks, and one that hangs has to be killed."""
+        return None
+
+    def _durably(self, lease: float) -> AbstractContextManager[None]:
+        """Surround a write whose COMMIT must come within ``lease``, and survive a crash. Here the server decides."""
+        return nullcontext()
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         now = self._now()
@@ -132,18 +144,19 @@ class PortableStore:
     ) -> Sealing:
         now = self._now()
         try:
-            sealed = self._owned(id, owner_token, least_steps).update(
-                state=State.SEALED.value,
-                lease_expires_at=None,
-                sealed_at=now,
-                expires_at=now + timedelta(seconds=retention),
-                **_response_columns(id, response),
-                parameters=None,
-                steps=None,
-                held_reason=None,
-                held_at=None,
-                sweep_after=None,
-            )
+            with self._durably(lease) if durable else nullcontext():
+                sealed = self._owned(id, owner_token, least_steps).update(
+                    state=State.SEALED.value,
+                    lease_expires_at=None,
+                    sealed_at=now,
+                    expires_at=now + timedelta(seconds=retention),
+                    **_response_columns(id, response),
+                    parameters=None,
+                    steps=None,
+                    held_reason=None,
+                    held_at=None,
+                    sweep_after=None,
+                )
         except BaseException as error:  # noqa: BLE001 - raised again
             raise without_arguments(error) from error.__cause__
         return Sealing.SEALED if sealed == 1 else Sealing.LOST
@@ -163,17 +176,18 @@ class PortableStore:
         least_steps: int = 0,
     ) -> bool:
         stands_still = Q(recovery_point=progress.recovery_point)
-        advanced = self._owned(id, owner_token, least_steps).update(
-            # These come before the recovery point: MariaDB assigns from left to right, and would compare the new one.
-            held_reason=Case(When(stands_still, then="held_reason")),
-            held_at=Case(When(stands_still, then="held_at")),
-            operation=progress.operation,
-            **dict(zip(("parameters", "steps"), write_progress(id, progress), strict=True)),
-            recovery_point=progress.recovery_point,
-            sweep_after=None,
-            stale_after=stale_after,
-            lease_expires_at=self._now() + timedelta(seconds=lease),
-        )
+        with self._durably(lease) if durable else nullcontext():
+            advanced = self._owned(id, owner_token, least_steps).update(
+                # Before the recovery point: MariaDB assigns from left to right, and would compare the new one.
+                held_reason=Case(When(stands_still, then="held_reason")),
+                held_at=Case(When(stands_still, then="held_at")),
+                operation=progress.operation,
+                **dict(zip(("parameters", "steps"), write_progress(id, progress), strict=True)),
+                recovery_point=progress.recovery_point,
+                sweep_after=None,
+                stale_after=stale_after,
+                lease_expires_at=self._now() + timedelta(seconds=lease),
+            )
         return advanced == 1
 
     def hold(

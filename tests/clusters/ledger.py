@@ -7,6 +7,8 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from datetime import timedelta
+from threading import Event
 from uuid import uuid4
 
 import django
@@ -40,6 +42,7 @@ from django_idempotency.operations import operation
 
 MODES = ("atomic", "leased", "phased")
 runs: Counter[str] = Counter()
+may_go_on, bank_is_down = Event(), Event()
 
 
 def book(intent):
@@ -47,16 +50,24 @@ def book(intent):
     receipt = uuid4().hex
     with connection.cursor() as cursor:
         cursor.execute("INSERT INTO entry VALUES (%s, %s, %s)", [intent, runs[intent], receipt])
+    if intent.endswith("slow"):
+        assert may_go_on.wait(60)
     return {"receipt": receipt}
 
 
-@operation("book")
+def notify(key):
+    if bank_is_down.is_set():
+        raise ConnectionError
+
+
+@operation("book", downstream_takes_keys=True, call_timeout=timedelta(seconds=1))
 def book_in_phases(op, intent):
     booked = op.phase("book", lambda: book(intent))
-    return op.finish(lambda: booked)
+    op.call("notify", notify)
+    return op.finish(lambda: booked, status=200)
 
 
-@idempotent_view
+@idempotent_view(lease=timedelta(minutes=1), max_wait=timedelta(seconds=0.2))
 def atomic(request, intent):
     return JsonResponse(book(intent))
 
@@ -139,6 +150,67 @@ def crash_in_commit():
         rival.execute(f"COPY (SELECT) TO PROGRAM 'kill -9 {rival.info.backend_pid}'")
     eventually(lambda: ask("SELECT recover_prepared_transactions()") and ask(count("pg_prepared_xacts")) == [(0,)])
     return audit([(intent, receipt_for(intent)) for intent in intents])
+
+
+def statuses():
+    return [[post(f"{mode}-1").status_code for mode in MODES], runs.total(), errors()]
+
+
+def race(prefix=""):
+    intents = [f"{mode}-{prefix}{number}" for number in range(2) for mode in MODES for _ in range(3)]
+    with ThreadPoolExecutor(6) as pool:
+        return list(zip(intents, pool.map(receipt_for, intents), strict=True))
+
+
+def duplicates():
+    return audit(race())
+
+
+def move_under_load():
+    move = (
+        "SELECT citus_schema_move(current_schema()::regnamespace, nodeid, 'block_writes') FROM pg_dist_node "
+        "WHERE groupid NOT IN (0, (SELECT groupid FROM pg_dist_placement JOIN pg_dist_shard USING (shardid) "
+        "WHERE logicalrelid = 'idempotency_key'::regclass))"
+    )
+    receipts = race()
+    with ThreadPoolExecutor(1) as pool:
+        for mode in ("block_writes", "force_logical"):
+            moving = pool.submit(eventually, lambda mode=mode: ask(move.replace("block_writes", mode)))
+            while not moving.done():
+                receipts += race(uuid4().hex)
+            assert len(moving.result()) == 1
+    return audit(set(receipts))
+
+
+def slow_owners():
+    """Send duplicates while the owners are at work, after their first leases have ended."""
+    intents = [f"{mode}-slow" for mode in MODES]
+    renewed = "SELECT count(*) FROM idempotency_key WHERE lease_expires_at > claimed_at + interval '5 s'"
+    with ThreadPoolExecutor(3) as pool:
+        owners = pool.map(post, intents[1:])
+        eventually(lambda: ask(renewed) == [(2,)])
+        uncommitted = pool.submit(post, intents[0])
+        eventually(lambda: runs[intents[0]])
+        refusals = [post(intent).status_code for intent in intents]
+        may_go_on.set()
+        return [refusals, [each.status_code for each in (uncommitted.result(), *owners)]]
+
+
+def upkeep():
+    """Return the keys after an operation was interrupted, after sweeping, and after pruning."""
+    states = "SELECT key, state FROM idempotency_key WHERE key LIKE '%-upkeep' ORDER BY 1"
+    receipt_for("atomic-upkeep")
+    bank_is_down.set()
+    post("phased-upkeep")
+    bank_is_down.clear()
+    interrupted = ask(states)
+    ask("UPDATE idempotency_key SET lease_expires_at = claimed_at, sweep_after = NULL WHERE state = 'in_flight'")
+    call_command("idempotency", "sweep")
+    swept = ask(states)
+    ask("UPDATE idempotency_key SET expires_at = now() - interval '2 days' WHERE key = 'atomic-upkeep'")
+    for command in ("prune", "partitions", "status"):
+        call_command("idempotency", command)
+    return [dict(each) for each in (interrupted, swept, ask(states))]
 
 
 if __name__ == "__main__":

@@ -8,6 +8,12 @@ import sys
 import psycopg
 
 FLAWLESS = {"doubled": [], "lost": 0, "changed": 0, "stuck": 0}
+REFUSED_THEN_ANSWERED = [[409] * 3, [200] * 3]
+SWEPT_THEN_PRUNED = [
+    {"atomic-upkeep": "sealed", "phased-upkeep": "in_flight"},
+    {"atomic-upkeep": "sealed", "phased-upkeep": "sealed"},
+    {"phased-upkeep": "sealed"},
+]
 
 
 def execute(url, statement, arguments=None):

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from .ledgers import FLAWLESS, Ledger, execute
+from .ledgers import FLAWLESS, REFUSED_THEN_ANSWERED, SWEPT_THEN_PRUNED, Ledger, execute
 
 NODES = os.environ.get("IDEMPOTENCY_CITUS", "").split(",")
 
@@ -47,3 +47,24 @@ def test_without_the_trigger_effects_double_and_the_check_fails_until_migrate(on
     assert on_coordinator.run("crash_in_commit")["doubled"]
     on_coordinator.run("install")
     assert on_coordinator.run("errors") == []
+
+
+@pytest.fixture
+def tenant(cluster):
+    ledger = Ledger(cluster, "acme", FLAT_DATABASES=["default"])
+    execute(cluster, "CREATE SCHEMA acme")
+    ledger.run("install")
+    assert ledger.run("errors") == ["E080"]
+    execute(cluster, "SELECT citus_schema_distribute('acme')")
+    return ledger
+
+
+def test_keys_of_a_tenant_survive_a_crash_in_commit_and_move_with_it(tenant):
+    assert tenant.run("crash_in_commit") == FLAWLESS
+    assert tenant.run("move_under_load") == FLAWLESS
+
+
+def test_checks_leases_waits_and_upkeep_work_in_a_distributed_schema(tenant):
+    assert tenant.run("errors") == []
+    assert tenant.run("slow_owners") == REFUSED_THEN_ANSWERED
+    assert tenant.run("upkeep") == SWEPT_THEN_PRUNED

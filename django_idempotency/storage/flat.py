@@ -1,0 +1,117 @@
+"""Keys on PostgreSQL in one plain table, which Citus can keep on a worker: what differs from ``portable``.
+
+Citus refuses volatile functions in an UPDATE, so the functions that ``postgres`` writes with are of no use here.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from functools import partial
+from typing import Any, TypeVar
+from uuid import UUID
+
+from django.db import OperationalError, connections, models, transaction
+
+from ..core.contexts import contextmanager
+from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
+from ..models import IdempotencyKey
+from .errors import sqlstate
+from .portable import PortableStore
+from .postgres import PostgresStore
+
+Result = TypeVar("Result")
+
+# On a table that still has partitions, ON CONFLICT (id) is an error. A plain INSERT could claim a sealed key there.
+_INSERT = """
+INSERT INTO idempotency_key (
+    id, state, scope, key, fingerprint, fingerprint_scheme, mode, owner_token, attempts, claimed_at, lease_expires_at,
+    sweeps
+) VALUES (
+    %(id)s, %(state)s, %(scope)s, %(key)s, %(fingerprint)s, %(fingerprint_scheme)s, %(mode)s, %(owner_token)s, 1,
+    %(claimed_at)s, %(lease_expires_at)s, 0
+) ON CONFLICT (id) DO NOTHING
+"""
+
+# Lets SET LOCAL reach the workers. PostgreSQL without Citus accepts the name, and ignores it.
+_PROPAGATE = "set_config('citus.propagate_set_commands', 'local', true)"
+
+
+class FlatStore(PortableStore):
+    renews_leases = True
+    limits_silence = True
+
+    def __init__(self, alias: str) -> None:
+        super().__init__(alias)
+        self._server = PostgresStore(alias)  # for what concerns no table
+
+    def claim(
+        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+    ) -> ClaimAnswer:
+        if first:
+            self._send(first)
+        if self._send("SHOW transaction_isolation") == "read committed":
+            answer = self._unless_taken(claim.max_wait, partial(super().claim, claim), ClaimAnswer(Verdict.WAITED))
+        else:
+            answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
+        if watch_transaction:
+            answer.session = self.watch_transaction(claim.silence or claim.lease)
+        if then:
+            self._send(then)
+        return answer
+
+    def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
+        begins = not connections[self.alias].in_atomic_block
+        with transaction.atomic(using=self.alias):
+            if begins:
+                self._send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            return self.claim(claim, watch_transaction=begins)
+
+    def _insert(self, row: IdempotencyKey) -> bool:
+        with connections[self.alias].cursor() as cursor:
+            cursor.execute(_INSERT, vars(row))
+            return bool(cursor.rowcount)
+
+    def watch_transaction(self, seconds: float) -> int | None:
+        return self._server.watch_transaction(seconds)
+
+    def now(self) -> float:
+        return self._server.now()
+
+    def take_over(self, record: Record, claim: ClaimRow) -> bool:
+        return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
+
+    def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
+        return self._unless_taken(0, partial(super()._take, keys, owner_token, lease), False)
+
+    def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
+        return self._unless_taken(0, partial(super().release_seen, seen, whatever_happened=whatever_happened), False)
+
+    def _unless_taken(self, max_wait: float, act: Callable[[], Result], otherwise: Result) -> Result:
+        """Return what ``act`` returns, or ``otherwise`` if a rival gets the row or keeps it for over ``max_wait``."""
+        try:
+            with transaction.atomic(using=self.alias):
+                before = self._send(f"SELECT current_setting('lock_timeout'), {_PROPAGATE}")
+                self._send(f"SET LOCAL lock_timeout = {max(math.ceil(max_wait * 1000), 1)}")
+                result = act()
+                self._send(f"SET LOCAL lock_timeout = '{before}'")
+                return result
+        except OperationalError as error:
+            if sqlstate(error) not in {"55P03", "40P01", "40001"}:  # a long wait, a deadlock, a changed row
+                raise
+            return otherwise
+
+    @contextmanager
+    def _durably(self, lease: float) -> Iterator[None]:
+        with transaction.atomic(using=self.alias) if connections[self.alias].get_autocommit() else nullcontext():
+            self.watch_transaction(lease)
+            if self._send(f"SELECT current_setting('synchronous_commit'), {_PROPAGATE}") == "off":
+                self._send("SET LOCAL synchronous_commit = 'local'")
+            yield
+
+    def _send(self, statement: str) -> Any:
+        """Return the first value of the result, if there is one."""
+        with connections[self.alias].cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchone()[0] if cursor.description else None
