@@ -48,7 +48,7 @@ HEALTH = {
     "W052": "Let vacuum keep up",
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
-    "W055": "Mend what keeps failing",
+    "W073": "Mend what keeps failing",
     "W070": "Mend what keeps failing",
     "W071": "Mend what keeps failing",
 }
@@ -141,7 +141,7 @@ def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
     backlog = measure_backlog(alias)
     if backlog.oldest > _NO_SWEEP:
         yield found(
-            "W055",
+            "W073",
             f"{alias!r} has {number_of(backlog.staged, 'unsent task')}, the oldest for {in_words(backlog.oldest)}.",
             "The admin shows the last error of each. If there is none, run manage.py idempotency sweep, as a role "
             "with rights on idempotency_staged_task.",

@@ -160,7 +160,7 @@ def test_a_task_that_cannot_be_sent_is_kept_and_shown_and_blocks_no_other(admin_
     call_command("idempotency", "sweep", stdout=said)
     with pytest.raises(CommandError):
         call_command("idempotency", "status", stdout=said)
-    for text in ("1 task sent", "1 task kept", "1, 1 failed", "W055"):
+    for text in ("1 task sent", "1 task kept", "1, 1 failed", "W073"):
         assert text in said.getvalue()
     page = admin_client.get(reverse("admin:django_idempotency_idempotencykey_outbox")).text
     assert f"&lt;gone&gt; {lost}" in page
@@ -183,5 +183,5 @@ def test_a_role_without_rights_on_the_outbox_sweeps_and_is_monitored():
         cursor.execute(f"REVOKE ALL ON idempotency_staged_task FROM {role}; SET LOCAL ROLE {role}")
         assert send_due("default") == {}
         assert gauges(connection).staged_tasks == 0
-        assert not [each for each in health(connection) if each.id.endswith("W055")]
+        assert not [each for each in health(connection) if each.id.endswith("W073")]
         transaction.set_rollback(True)
