@@ -20,6 +20,7 @@ from ..models import IdempotencyKey
 from .errors import sqlstate
 from .portable import PortableStore
 from .postgres import PostgresStore
+from .standbys import primaries
 
 Result = TypeVar("Result")
 
@@ -55,6 +56,7 @@ class FlatStore(PortableStore):
             answer = self._unless_taken(claim.max_wait, partial(super().claim, claim), ClaimAnswer(Verdict.WAITED))
         else:
             answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
+        answer.primary = primaries.get(connections[self.alias])  # The claim has read it with the time.
         if watch_transaction:
             answer.session = self.watch_transaction(claim.silence or claim.lease)
         if then:

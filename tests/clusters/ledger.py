@@ -204,7 +204,7 @@ def upkeep():
     post("phased-upkeep")
     bank_is_down.clear()
     interrupted = ask(states)
-    ask("UPDATE idempotency_key SET lease_expires_at = claimed_at, sweep_after = NULL WHERE state = 'in_flight'")
+    ask("UPDATE idempotency_key SET lease_expires_at = now() - interval '5 min' WHERE state = 'in_flight'")
     call_command("idempotency", "sweep")
     swept = ask(states)
     ask("UPDATE idempotency_key SET expires_at = now() - interval '2 days' WHERE key = 'atomic-upkeep'")

@@ -13,7 +13,11 @@ from .ledgers import FLAWLESS, REFUSED_THEN_ANSWERED, SWEPT_THEN_PRUNED, Ledger,
 
 NODES = os.environ.get("IDEMPOTENCY_CITUS", "").split(",")
 
-pytestmark = [pytest.mark.thorough, pytest.mark.skipif(not NODES[0], reason="IDEMPOTENCY_CITUS names no cluster")]
+pytestmark = [
+    pytest.mark.thorough,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(not NODES[0], reason="IDEMPOTENCY_CITUS names no cluster"),
+]
 
 
 @pytest.fixture

@@ -10,7 +10,11 @@ from .ledgers import FLAWLESS, REFUSED_THEN_ANSWERED, SWEPT_THEN_PRUNED, Ledger,
 
 __all__ = ["empty_database"]
 
-pytestmark = [pytest.mark.thorough, pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL")]
+pytestmark = [
+    pytest.mark.thorough,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL"),
+]
 
 
 @pytest.fixture
