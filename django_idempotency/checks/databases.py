@@ -153,11 +153,10 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
 
 def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
     alias, flat = connection.alias, inspection.flat_layout(connection)
-    # Without migrations, Django creates a plain table too, and no function.
-    if (flat is None) if is_flat(alias) else (flat and not flat.missing):
+    if bool(flat) != is_flat(alias):
         yield from other_layout(alias)
         return
-    layout = flat if flat and is_flat(alias) else inspection.layout(connection)
+    layout = flat or inspection.layout(connection)
     if layout.missing:
         yield from _lacking(alias, layout.missing)
         return

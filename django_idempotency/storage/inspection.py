@@ -91,7 +91,7 @@ WHERE row_security_active(name) AND NOT EXISTS (
 
 _FLAT = """
 SELECT
-    to_regclass('idempotency_key_in_flight') IS NULL
+    to_regclass('idempotency_key_in_flight') IS NULL AND to_regclass('idempotency_key_expiry') IS NOT NULL
         AND EXISTS (SELECT FROM pg_index WHERE indrelid = keys AND indisprimary AND indisvalid),
     to_regproc('idempotency_limit_silence_v2') IS NOT NULL,
     ARRAY(
@@ -134,7 +134,7 @@ def layout(connection: BaseDatabaseWrapper) -> Layout:
 
 
 def flat_layout(connection: BaseDatabaseWrapper) -> Layout | None:
-    """Return ``None`` unless the only keys on the search path are in a plain table with a primary key."""
+    """Return ``None`` unless the only keys on the search path are in a table that ``layouts`` has flattened."""
     with connection.cursor() as cursor:
         cursor.execute(_FLAT)
         is_flat, has_function, denied = cursor.fetchone()
