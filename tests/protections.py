@@ -88,6 +88,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "end of an asynchronous view": (Edit("awaiting.py", "await asyncio.wait([task])", "await task"),),
     "renewal": (Edit("claims/renewal.py", "    _renewer().add(renewal)\n", ""),),
+    "wait for the standby": (Edit("storage/standbys.py", "    if doubt:", "    if False:"),),
+    "leaving a former primary": (Edit("storage/connecting.py", 'if "on" in map(', 'if "never" in map('),),
     "expiry test of pruning": (
         Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
         Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
@@ -111,6 +113,8 @@ EXPECTED_IN = {
     "isolation check": "tests/concurrency/test_isolation.py",
     "end of an asynchronous view": "tests/concurrency/test_async_views.py",
     "renewal": "tests/crash/test_promise.py",
+    "wait for the standby": "tests/clusters/test_failover.py",
+    "leaving a former primary": "tests/clusters/test_failover.py",
     "expiry test of pruning": "tests/unit/test_pruning.py",
 }
 """The file that is tried first. A wrong or missing entry only costs time."""

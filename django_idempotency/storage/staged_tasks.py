@@ -35,7 +35,7 @@ def add(alias: str, row: StagedTask) -> None:
     connection = connections[alias]
     if connection.vendor == "postgresql":
         with connection.cursor() as cursor:
-            cursor.execute(_ADD, (row.pk, row.kind, row.name, row.message, _LEFT_TO_SENDER))
+            cursor.execute(_ADD, (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER))
             (primaries[connection],) = cursor.fetchone()
         return
     row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
@@ -51,7 +51,7 @@ def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
     connection = connections[alias]
     due = due.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
     with transaction.atomic(using=alias):
-        rows = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
+        rows: list[StagedTask] = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
         _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
     if rows:
         primaries[connection] = vars(rows[0])["primary"]

@@ -32,7 +32,7 @@ ignore_startup_parameters = extra_float_digits, options
 
 
 @contextmanager
-def pgbouncer(folder: Path, *, size: int) -> Iterator[int]:
+def pgbouncer(folder: Path, *, size: int, entry: dict[str, str] | None = None) -> Iterator[int]:
     """The port of a pooler in transaction mode, with so many connections to the server.
 
     Whoever waits for one of them for five seconds hears an error.
@@ -44,7 +44,7 @@ def pgbouncer(folder: Path, *, size: int) -> Iterator[int]:
         pytest.skip("pgbouncer is not installed")
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    entry = connection.settings_dict
+    entry = entry or connection.settings_dict
     server = " ".join(f"{name.lower()}='{entry[name]}'" for name in ("HOST", "PORT", "USER", "PASSWORD") if entry[name])
     configuration = folder / "pgbouncer.ini"
     configuration.write_text(_CONFIGURATION.format(name=entry["NAME"], server=server, port=port, size=size))
@@ -52,16 +52,16 @@ def pgbouncer(folder: Path, *, size: int) -> Iterator[int]:
     user = ["--user", "nobody"] if os.geteuid() == 0 else []
     process = subprocess.Popen([program, "--quiet", *user, configuration])
     try:
-        eventually(lambda: _answers(port, process), "PgBouncer answers")
+        eventually(lambda: _answers(port, entry["NAME"], process), "PgBouncer answers")
         yield port
     finally:
         process.kill()
         process.wait()
 
 
-def _answers(port: int, process: subprocess.Popen[bytes]) -> bool:
+def _answers(port: int, name: str, process: subprocess.Popen[bytes]) -> bool:
     assert process.poll() is None, "PgBouncer has ended"
     with suppress(psycopg.OperationalError):
-        psycopg.connect(host="127.0.0.1", port=port, dbname=connection.settings_dict["NAME"], user="any").close()
+        psycopg.connect(host="127.0.0.1", port=port, dbname=name, user="any").close()
         return True
     return False
