@@ -11,8 +11,10 @@ from django.db.models import Count, F, Min, Q, QuerySet, Value
 from django.db.models.expressions import RawSQL
 
 from ..models import StagedTask
+from . import store_for
 from .ages import span
 from .dialects import Later, Now
+from .layouts import is_flat
 from .standbys import PRIMARY, primaries
 from .transactions import time_limit
 
@@ -33,7 +35,9 @@ RETURNING {PRIMARY}
 
 def add(alias: str, row: StagedTask) -> None:
     connection = connections[alias]
-    if connection.vendor == "postgresql":
+    if is_flat(alias):
+        _ask_coordinator(alias)
+    elif connection.vendor == "postgresql":
         with connection.cursor() as cursor:
             cursor.execute(_ADD, (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER))
             (primaries[connection],) = cursor.fetchone()
@@ -53,9 +57,16 @@ def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
     with transaction.atomic(using=alias):
         rows: list[StagedTask] = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
         _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
-    if rows:
+    if rows and is_flat(alias):
+        _ask_coordinator(alias)
+    elif rows:
         primaries[connection] = vars(rows[0])["primary"]
     return rows
+
+
+def _ask_coordinator(alias: str) -> None:
+    """Bring ``primaries`` up to date. Citus refuses ``PRIMARY`` in RETURNING, and leaves it to a worker in a query."""
+    store_for(alias).now()
 
 
 def give_back(alias: str, rows: Sequence[StagedTask]) -> None:

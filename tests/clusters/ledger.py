@@ -37,8 +37,9 @@ from django.urls import path
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import operation
+from django_idempotency.storage import staged_tasks
 
 MODES = ("atomic", "leased", "phased")
 runs: Counter[str] = Counter()
@@ -211,6 +212,11 @@ def upkeep():
     for command in ("prune", "partitions", "status"):
         call_command("idempotency", command)
     return [dict(each) for each in (interrupted, swept, ask(states))]
+
+
+def outbox():
+    staged_tasks.add("default", StagedTask(id=uuid4(), kind="celery", name="mail", message=b""))
+    return [task.name for task in eventually(lambda: staged_tasks.take_due("default"))]
 
 
 if __name__ == "__main__":

@@ -72,3 +72,4 @@ def test_checks_leases_waits_and_upkeep_work_in_a_distributed_schema(tenant):
     assert tenant.run("errors") == []
     assert tenant.run("slow_owners") == REFUSED_THEN_ANSWERED
     assert tenant.run("upkeep") == SWEPT_THEN_PRUNED
+    assert tenant.run("outbox") == ["mail"]
