@@ -1,7 +1,6 @@
 """Records under ENCRYPTION_KEYS: what the table shows, rotation, and a key that is missing."""
 
 import os
-import shutil
 import subprocess
 import sys
 from decimal import Decimal
@@ -21,6 +20,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import SweepOutcome, sweep
+from example_project.demo.postgres import find_binaries
 from tests.integration.test_admin_actions import PERMISSIONS, SLUGS, decide, page_of, staff, told
 from tests.support.outside import lapse
 from tests.support.recipes import run_recipe
@@ -87,15 +87,16 @@ def payment():
     return SimpleNamespace(begin=begin, retry=retry, calls=calls)
 
 
-@pytest.mark.skipif(connection.vendor != "postgresql" or not shutil.which("pg_dump"), reason="needs pg_dump")
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="needs pg_dump")
 @pytest.mark.parametrize("keys", [None, OLD])
 def test_a_dump_in_the_middle_of_a_payment_has_the_secret_only_without_encryption(deploy, shop, payment, keys):
     deploy(keys)
     shop.post()
     payment.begin()
     info = connection.connection.info
+    pg_dump = find_binaries(str(info.server_version // 10_000)) / "pg_dump"  # An older one refuses the server.
     dump = subprocess.check_output(
-        ["pg_dump", "--data-only", "-h", info.host, "-p", str(info.port), "-U", info.user, info.dbname],
+        [pg_dump, "--data-only", "-h", info.host, "-p", str(info.port), "-U", info.user, info.dbname],
         env=os.environ | {"PGPASSWORD": info.password},
         text=True,
     )

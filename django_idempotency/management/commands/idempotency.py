@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from argparse import SUPPRESS, ArgumentParser
+from contextlib import redirect_stdout
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
@@ -28,6 +30,11 @@ class Command(BaseCommand):
             subparser.set_defaults(run=module.run)
             module.add_arguments(subparser)
             _add_options_of_django(subparser)
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        # A sweep runs code of the project. What that prints, such as a mail to the console, is no JSON.
+        with redirect_stdout(sys.stderr if "--json" in argv else sys.stdout):
+            super().run_from_argv(argv)
 
     def handle(self, *_: Any, **options: Any) -> None:
         if faults := problems():

@@ -7,7 +7,9 @@ import os
 import secrets
 import shlex
 import sys
+from dataclasses import replace
 from datetime import timedelta
+from typing import Any
 from uuid import uuid4
 
 from django.contrib.auth.models import User
@@ -15,6 +17,8 @@ from django.db.models import F
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery.sweeping import sweep
+from django_idempotency.storage import store_for
+from django_idempotency.storage.contents import write_progress
 
 from ...payments.factories import AccountFactory, TokenFactory
 from ..client import Request, post
@@ -32,7 +36,8 @@ def invite(api: ApiServer, processor: ProcessorControl) -> None:
     customer = IdempotencyKey.objects.get(key=key).scope.partition(" ")[0].rpartition(":")[2]
     password = secrets.token_urlsafe(9)
     admin = User.objects.create_superuser(f"admin-{secrets.token_hex(2)}", password=password)
-    environment = {name: os.environ[name] for name in ("DATABASE_URL", "PROCESSOR_URL", "PROCESSOR_TIMEOUT")}
+    needed = ("DATABASE_URL", "IDEMPOTENCY_ENCRYPTION_KEYS", "PROCESSOR_URL", "PROCESSOR_TIMEOUT")
+    environment = {name: os.environ[name] for name in needed if name in os.environ}
     print(
         f"Admin   {api.url}/admin/   user {admin.username}   password {password}",
         "        Under Idempotency keys, two payments wait for the bank. One needs a decision.",
@@ -60,12 +65,14 @@ def _leave_unanswered(api: ApiServer, processor: ProcessorControl, *, amount: in
 def _let_somebody_decide(key: str, processor: ProcessorControl) -> None:
     """Make a payment as old as one of yesterday. The sweeper asks the bank once more, and gives up."""
     record = IdempotencyKey.objects.get(key=key)
-    steps = record.steps or []
-    steps[-1]["started_at"] -= LONG_AGO.total_seconds()
+    found: Any = store_for("default").find(record.pk)
+    call = found.progress.open_call
+    aged = found.progress.with_step(replace(call, started_at=call.started_at - LONG_AGO.total_seconds()))
+    parameters, steps = write_progress(record.pk, aged)  # They are encrypted.
     times = {
         name: getattr(record, name) - LONG_AGO for name in ("claimed_at", "lease_expires_at", "held_at", "sweep_after")
     }
-    IdempotencyKey.objects.filter(key=key).update(steps=steps, **times)
+    IdempotencyKey.objects.filter(key=key).update(parameters=parameters, steps=steps, **times)
     processor.plan(Planned(Fault.DOWN, "look_up"))
     # It says so at ERROR, which is right, and here on purpose.
     logging.getLogger("django_idempotency").disabled = True
