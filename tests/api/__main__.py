@@ -1,4 +1,4 @@
-"""``python -m tests.api``: fail if a program that was written against the latest release would break."""
+"""``python -m tests.api``: fail if a program that was written against a release would break."""
 
 import sys
 from pathlib import Path
@@ -8,8 +8,7 @@ from tests.api.comparison import describe, find_breaks
 from tests.support.releases import FORMATS, ROOT, export
 
 
-def main() -> None:
-    commit = FORMATS[max(FORMATS)]
+def compare_with(commit: str) -> None:
     with TemporaryDirectory() as folder:
         release = export(commit, Path(folder))
         # By the docs of the release: deleting a page takes no promise back.
@@ -20,4 +19,6 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    # Format 1 had no reference to read its names from. tests/compat checks them.
+    for number in sorted(FORMATS.keys() - {1}):
+        compare_with(FORMATS[number])

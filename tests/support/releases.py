@@ -10,6 +10,7 @@ ROOT = Path(__file__).resolve().parents[2]
 FORMATS = {
     1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",
     2: "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
+    3: "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
 }
 
 

@@ -57,10 +57,24 @@ def from_format_1(release, folder):
 
 @pytest.fixture(scope="module")
 def from_format_2(release, folder):
+    yield from _deploy_beside(release(2), folder, cases.FUNCTIONS)
+
+
+@pytest.fixture(scope="module")
+def from_format_3(release, folder):
+    yield from _deploy_beside(release(3), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(params=["from_format_2", "from_format_3"])
+def rolling(request):
+    return request.getfixturevalue(request.param)
+
+
+def _deploy_beside(code, folder, functions):
     """A rolling deployment: ``old`` has served before the migration, and keeps its connection."""
     with scratch_database(folder) as database:
-        upgrade = _fill(release(2), database, folder, functions=cases.FUNCTIONS)
-        with running(release(2), database, folder) as upgrade.old, running(ROOT, database, folder) as upgrade.new:
+        upgrade = _fill(code, database, folder, functions)
+        with running(code, database, folder) as upgrade.old, running(ROOT, database, folder) as upgrade.new:
             upgrade.counts_before = upgrade.old.ask("counts")
             # No earlier request went to this endpoint, so the counts that were read stay as they are.
             assert upgrade.old.ask("post", **cases.request("warm-up", "/drf/impatient/"))["status"] == 201

@@ -1,4 +1,4 @@
-"""Today's code on what the releases have stored, and beside workers of format 2.
+"""Today's code on what the releases have stored, and beside their workers.
 
 All in one file, so that the databases are filled once.
 """
@@ -36,9 +36,9 @@ def runs(worker, key):
 
 
 @pytest.fixture(params=["old first", "new first"])
-def pair(request, from_format_2):
+def pair(request, rolling):
     """Two workers of a rolling deployment, and a key that no other test uses."""
-    old, new = from_format_2.old, from_format_2.new
+    old, new = rolling.old, rolling.new
     key = re.sub(r"\W", "-", request.node.name)
     return (old, new, key) if request.param == "old first" else (new, old, key)
 
@@ -51,9 +51,9 @@ def test_an_old_record_is_replayed_byte_for_byte_and_refuses_a_changed_body(upgr
 
 
 @each_function
-def test_an_old_result_of_a_function_is_returned_and_refuses_changed_arguments(from_format_2, name):
-    new = from_format_2.new
-    assert new.ask("call", function=name, intent=name, amount=1) == from_format_2.results[name]
+def test_an_old_result_of_a_function_is_returned_and_refuses_changed_arguments(rolling, name):
+    new = rolling.new
+    assert new.ask("call", function=name, intent=name, amount=1) == rolling.results[name]
     assert new.ask("call", function=name, intent=name, amount=2) == {"refused": "key-reused"}
     assert runs(new, name) == 1
 
@@ -94,21 +94,21 @@ def test_the_migrated_schema_equals_a_fresh_one(upgrade, fresh_schema, part):
 
 
 @on_postgresql
-def test_the_sql_functions_of_format_2_are_installed_unchanged(from_format_2, fresh_schema):
-    released = from_format_2.schema_before["functions"]
+def test_the_sql_functions_of_a_release_are_installed_unchanged(rolling, fresh_schema):
+    released = rolling.schema_before["functions"]
     assert released
     assert {name: fresh_schema["functions"].get(name) for name in released} == released
 
 
 @each_sealed
-def test_format_2_still_replays_its_records_after_the_migration(from_format_2, case):
-    assert from_format_2.old.ask("post", **case) == replay_of(from_format_2.answers[case["key"]])
+def test_a_release_still_replays_its_records_after_the_migration(rolling, case):
+    assert rolling.old.ask("post", **case) == replay_of(rolling.answers[case["key"]])
 
 
 @each_sealed
-def test_old_and_new_workers_replay_each_others_responses(pair, from_format_2, case):
+def test_old_and_new_workers_replay_each_others_responses(pair, rolling, case):
     first, second, key = pair
-    status, case = from_format_2.answers[case["key"]]["status"], case | {"key": key}
+    status, case = rolling.answers[case["key"]]["status"], case | {"key": key}
     answer = first.ask("post", **case)
     effects = first.ask("effects_of", key=key)
     assert (answer["status"], answer["replayed"]) == (status, False)
@@ -126,8 +126,8 @@ def test_old_and_new_workers_return_each_others_results(pair, name):
     assert runs(second, key) == 1
 
 
-def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(from_format_2):
-    assert from_format_2.new.ask("call", function="lookalike", intent="lookalike") == from_format_2.results["lookalike"]
+def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(rolling):
+    assert rolling.new.ask("call", function="lookalike", intent="lookalike") == rolling.results["lookalike"]
 
 
 def test_old_and_new_workers_resume_with_json_that_looks_like_typed_values(pair):
@@ -253,3 +253,24 @@ def test_format_2_refuses_what_is_advanced_or_sealed_encrypted(release, folder, 
             assert (answer["status"], old.ask("post", **case)["status"]) == (201, 503)
             assert new.ask("post", **case) == replay_of(answer)
             assert new.ask("effects_of", key="secret") == effects
+
+
+def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
+    assert "Decimal('0.30')" in from_format_3.results["typed"]["returned"]
+    assert from_format_3.new.ask("call", function="typed", intent="typed", amount=1) == from_format_3.results["typed"]
+    assert runs(from_format_3.new, "typed") == 1
+
+
+@pytest.mark.full
+def test_an_operation_that_format_3_has_encrypted_is_finished(release, folder, monkeypatch):
+    monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
+    case = cases.request("secret", "/drf/phased/")
+    with scratch_database(folder) as database, running(release(3), database, folder) as old:
+        old.ask("install")
+        old.ask("post_and_die", step="capture", **case)
+        with running(ROOT, database, folder) as new:
+            new.ask("migrate")
+            new.ask("age_claims")
+            answer = new.ask("post", **case)
+            assert (answer["status"], len(new.ask("effects_of", key="secret")["authorise"])) == (201, 1)
+            assert old.ask("post", **case) == replay_of(answer)

@@ -1,5 +1,6 @@
 """Format 1 has no ``@once``, so this is imported on the first call."""
 
+from datetime import date
 from decimal import Decimal
 
 from django_idempotency.functions import once
@@ -20,6 +21,11 @@ LOOKALIKE = [{"parameters": "0.30", "types": [[[], "decimal"]], "terms": {}}, 't
 def lookalike(intent, amount=1):
     note(intent, "run")
     return LOOKALIKE
+
+
+@once(key="{intent}")
+def typed(intent, amount):
+    return {"number": note(intent, "run"), "lines": [{"fee": Decimal("0.30"), "on": date(2027, 1, 1)}], "text": "\0"}
 
 
 @once(key="{intent}")
