@@ -79,7 +79,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),
     ),
     "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
-    "announcement of a call": (Edit("operations/steps.py", "        self._set_progress(self._write(step))\n", ""),),
+    "announcement of a call": (Edit("claims/phased.py", "        self.record(before.with_step(call))\n", ""),),
     "derived key": (
         Edit("core/derivation.py", "framed_digest(_PURPOSE, *parts.values())", '__import__("secrets").token_bytes(32)'),
     ),

@@ -12,7 +12,7 @@ from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
-from ..claims.phased import describe
+from ..claims.hold_reasons import describe
 from ..core.errors import IdempotencyError
 from ..recovery.decisions import Refusal, Refused
 from ..recovery.display import (

@@ -4,36 +4,47 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import Error as DatabaseFailure, connections
+from django.db import Error as DatabaseFailure, connections, transaction
 
+from ..awaiting import awaited
+from ..core.contexts import contextmanager
 from ..core.errors import (
     IdempotencyError,
     LeaseLost,
     LoggableError,
     NeedsReview,
     OutcomeUnknown,
-    StoreUnavailable,
     is_failure,
     with_causes,
 )
-from ..core.operations import registry
+from ..core.operations import Definition, registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.policy import MOST_CUT_OFF_RUNS
-from ..core.progress import Progress
+from ..core.progress import Progress, Step
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
-from ..core.wording import visible
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import error_class, may_follow_silence
+from ..storage.errors import is_out_of_reach, may_follow_silence
 from ..storage.standbys import require_replicated
-from ..storage.transactions import has_lost_session
-from .claim import HandlerResult
+from ..storage.transactions import commits_by_hand, has_lost_session, mark_beginning, not_left_open, require_commit
+from .blocks import Block
+from .claim import HandlerResult, is_rolled_back
+from .hold_reasons import (
+    LostConnection,
+    MisusedOperation,
+    UnansweredCall,
+    UnconfirmedCommit,
+    UnfinishedOperation,
+    describe,
+)
+from .hooks import isolate_hooks, run_dropped_hooks
 from .leased import CommittedClaim
 
 logger = logging.getLogger("django_idempotency")
@@ -51,14 +62,16 @@ class PhasedClaim(CommittedClaim):
     doubt: LoggableError | None = None
     """Why the outcome of the last call is unknown, if it is."""
 
-    unconfirmed: LoggableError | None = None
+    _unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
     sealed: RecordedResponse | None = None
     """The response to send, when the operation has finished."""
 
-    has_run = False
+    _has_run = False
     """Whether this attempt has reached the operation."""
+
+    _has_lost_connection = False
 
     _earlier_attempts = 0
 
@@ -67,7 +80,7 @@ class PhasedClaim(CommittedClaim):
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
-        self.thread = threading.get_ident()
+        self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
 
     def take_over(self, record: Record) -> bool:
@@ -93,16 +106,177 @@ class PhasedClaim(CommittedClaim):
         self._driver = connections[self.store.alias].connection
         self.start_renewal()
 
-    def advance(self, progress: Progress, *, stale_after: float, durable: bool) -> None:
-        """Record the progress of the operation, in the open transaction if there is one.
+    def begin_operation(self, definition: Definition) -> None:
+        """Call this before the first step of a run."""
+        self._has_run = True
+        self._stale_after = definition.stale_after.total_seconds()
+        self._is_durable = not db.within_test_case(connections[self.store.alias])
+
+    def check_next_step(self, what: str) -> None:
+        """Refuse a step in another thread, after the seal, or after a COMMIT whose outcome is unknown."""
+        if threading.get_ident() != self._thread:
+            raise MisusedOperation(
+                f"{what} in another thread: all steps of an operation must run in one thread. "
+                "In asynchronous code, use await acall(operation, ...) from django_idempotency.awaiting."
+            )
+        if self.sealed is not None:
+            raise MisusedOperation(f"{what} after op.finish.")
+        if self._unconfirmed is not None:
+            raise OutcomeUnknown from self._unconfirmed
+
+    def require_same_connection(self) -> None:
+        """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.
+
+        A new connection lacks what the operation or a middleware has set in the old one, such as the tenant.
+        """
+        if self._has_lost_connection:
+            raise OutcomeUnknown from LostConnection()
+
+    def now(self) -> float:
+        """Return the time by the clock of the database."""
+        try:
+            return self.store.now()
+        except Exception as error:
+            self.has_lost_session |= is_out_of_reach(error)
+            raise
+
+    # The transaction of a phase.
+
+    def commit_phase(self, name: str, run: Callable[[], Progress]) -> Progress:
+        """Call ``run`` in a transaction, which also records the progress that it returns."""
+        hit_failpoint("before_phase", name)
+        with self._transaction(f"the phase {name!r}", lambda record: record.progress and record.progress.step(name)):
+            progress = run()
+            self._write(progress)
+            hit_failpoint("before_phase_commit", name)
+        self.progress, self._unconfirmed = progress, None
+        hit_failpoint("after_phase", name)
+        return progress
+
+    def commit_response(
+        self, run: Callable[[], RecordedResponse], pack: Callable[[RecordedResponse], RecordedResponse]
+    ) -> RecordedResponse:
+        """Call ``run`` in the last transaction, which also seals the key with the response that it returns."""
+        with self._transaction("op.finish", lambda record: record.state is State.SEALED):
+            response = run()
+            self.seal(pack(response), durable=self._is_durable)
+        self.sealed = response
+        self.log_sealed(response)
+        hit_failpoint("after_commit")
+        return response
+
+    def run_in_phase(self, fn: Callable[[], Any]) -> Any:
+        """Run a function of the project in the open transaction of a phase."""
+        result = awaited(fn())
+        self._require_intact()  # On another connection, the record of the step would commit without its effect.
+        return result
+
+    def _require_intact(self) -> None:
+        if fault := self._block.find_fault():
+            raise MisusedOperation(f"The transaction of a phase is not committed: {fault}.")
+
+    @contextmanager
+    def _transaction(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
+        """Run a step in its transaction. After an error, the record decides whether the step has failed."""
+        connection = connections[self.store.alias]
+        if commits_by_hand(connection):
+            raise MisusedOperation(
+                f"Autocommit was switched off on {connection.alias!r}: {what} would end without a COMMIT, and its "
+                "answer would be lost. Leave it on in an operation."
+            )
+        hooks: list[Any] = []
+        driver, has_closed_it = connection.connection, False
+        nesting = db.read_nesting(connection)
+        try:
+            atomic = transaction.atomic(using=connection.alias, durable=True)
+            with not_left_open(connection):
+                atomic.__enter__()
+            block = self._block = Block(connection, atomic)
+            try:
+                mark_beginning(connection)
+                if self._is_durable:
+                    self.watch_transaction()
+                if self.transactions.on_reopen is not None:
+                    self.transactions.on_reopen()
+                yield
+                self._require_intact()  # A codec is code of the project too.
+                if self._is_durable:
+                    hooks = isolate_hooks(connection)
+                self._unconfirmed = UnconfirmedCommit(what)
+                require_commit(connection)
+            except BaseException as error:
+                try:
+                    self.close_generators(error, block)
+                    has_closed_it = db.was_closed(connection) or bool(block.find_fault())  # as in each retry
+                finally:
+                    block.roll_back()
+                raise
+            block.commit()
+        except BaseException as error:
+            if db.count_blocks(connection) > len(nesting.blocks):  # A time limit has come between two statements.
+                db.rewind(connection, nesting)
+            if not isinstance(error, Exception):
+                raise
+            if not self._has_committed(error, is_recorded):
+                self.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
+                raise
+            logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
+            run_dropped_hooks(hooks)
+        finally:
+            self._has_lost_connection |= driver not in (None, connection.connection)
+
+    def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
+        """Return ``True`` if only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
+        if self._unconfirmed is None:
+            return False
+        record = self.look_up(error)
+        if record is not None and is_recorded(record):
+            return True
+        if is_rolled_back(error):
+            self._unconfirmed = None
+        return False
+
+    # The record of a call, which is written outside any transaction.
+
+    def announce_call(self, call: Step, before: Progress) -> None:
+        """Record that ``call`` is about to be sent. If this raises an error, it must not be sent."""
+        self.record(before.with_step(call))
+        if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
+            self.record(before)
+        self.require_same_connection()
+        try:
+            require_replicated(connections[self.store.alias])
+        except OutcomeUnknown:
+            try:
+                self.record(before)
+            finally:  # The operation may catch the error, and must not go on without its call.
+                self._unconfirmed = UnconfirmedCommit(f"the call {call.name!r} on a standby")
+            raise
+
+    def note_doubt(self, reason: LoggableError) -> LoggableError:
+        """Remember why a call has no answer, in case the operation catches the error. Return ``reason``."""
+        self.doubt = reason
+        return reason
+
+    def record(self, progress: Progress) -> Progress:
+        """Commit ``progress``, and return it."""
+        self._write(progress)
+        self.progress, self._unconfirmed = progress, None
+        if progress.awaited_call is None:
+            self.doubt = None
+        return progress
+
+    def _write(self, progress: Progress) -> None:
+        """Write the progress to the record, in the open transaction if there is one.
 
         :raises LeaseLost: another attempt owns the key now, or the database has lost a phase. An open transaction must
             be rolled back.
         """
+        connection = connections[self.store.alias]
+        driver = connection.connection
         # The connection may have broken during a long call, and the answer of the other system must not be lost.
-        advanced = repeat_if_broken(
-            connections[self.store.alias], lambda: self._try_advance(progress, stale_after, durable)
-        )
+        advanced = repeat_if_broken(connection, lambda: self._advance(progress, self.row.lease, self._stale_after))
+        self._has_lost_connection |= driver not in (None, connection.connection)
         if not advanced:
             logger.warning(
                 "%s was taken over, or the database has lost a commit; this attempt at %s stops.",
@@ -114,18 +288,18 @@ class PhasedClaim(CommittedClaim):
         if self._renewal is not None:
             self._renewal.trust_again()
 
-    def _try_advance(self, progress: Progress, stale_after: float, durable: bool) -> bool:
+    def _advance(self, progress: Progress, lease: float, stale_after: float) -> bool:
         return self.store.advance(
             self.row.id,
             self.row.owner_token,
             progress,
-            lease=self.row.lease,
+            lease=lease,
             stale_after=stale_after,
-            durable=durable,
+            durable=self._is_durable,
             least_steps=self.least_steps,
         )
 
-    def record_lost_phases(self, error: Exception, *, stale_after: float) -> None:
+    def record_lost_phases(self, error: Exception) -> None:
         """If a write was refused because the database has lost phases, record them and the calls that followed.
 
         Call this outside a transaction.
@@ -135,7 +309,9 @@ class PhasedClaim(CommittedClaim):
         progress = self.progress.with_phases_lost(after=len(record.progress.steps) if record.progress else 0)
         if progress.lost_phases:
             self.progress = progress
-            self.advance(progress, stale_after=stale_after, durable=self._is_committed())
+            self._write(progress)
+
+    # The end of an attempt.
 
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)
@@ -222,7 +398,7 @@ class PhasedClaim(CommittedClaim):
         Each retry begins a new lease, so the claim would never become stale. But only a sweeper gets past a view that
         refuses each retry before the operation, and only a sweeper asks a person to review one that fails each time.
         """
-        is_in_vain = not self.has_run or self._earlier_attempts >= _MANY_ATTEMPTS
+        is_in_vain = not self._has_run or self._earlier_attempts >= _MANY_ATTEMPTS
         definition = registry.get(self.progress.operation) if self.progress and is_in_vain else None
         return definition.time_for_sweeper.total_seconds() if definition else 0.0
 
@@ -267,38 +443,3 @@ class PhasedClaim(CommittedClaim):
             )
         except DatabaseFailure:
             logger.exception("%s could not be marked as held; its lease ends by itself.", self.row.id)
-
-
-class UnansweredCall(LoggableError):
-    """A call that did not return an answer."""
-
-    def __init__(self, step: str, error: Exception) -> None:
-        super().__init__(f"the call {step!r} ended in {describe(error)}")
-        self.__cause__ = error
-
-
-class UnconfirmedCommit(LoggableError):
-    """A COMMIT that may or may not have succeeded."""
-
-    def __init__(self, what: str) -> None:
-        super().__init__(f"it is unknown whether the COMMIT of {what} succeeded")
-
-
-class LostConnection(LoggableError):
-    def __init__(self) -> None:
-        super().__init__("the connection to the database was lost between two steps")
-
-
-class UnfinishedOperation(LoggableError):
-    def __init__(self) -> None:
-        super().__init__("the operation has begun and was not finished")
-
-
-def describe(error: BaseException) -> str:
-    """Return the reason that is recorded with a held key: a message of this package, or only the class of the error."""
-    if isinstance(error, OutcomeUnknown | StoreUnavailable) and isinstance(error.__cause__, LoggableError):
-        error = error.__cause__
-    if not isinstance(error, LoggableError):
-        return error_class(error)
-    # The message may quote another system, with characters that the database refuses.
-    return visible(str(error))

@@ -71,6 +71,12 @@ class Progress:
         return next((step for step in self.steps if step.kind is StepKind.CALL and not step.done), None)
 
     @property
+    def awaited_call(self) -> Step | None:
+        """The call whose answer the next run needs. A reversal needs none for the call that it reverses."""
+        calls = (step for step in self.steps if step.kind is StepKind.CALL and not step.done)
+        return next((call for call in calls if call.compensating == self.compensating), None)
+
+    @property
     def steps_to_last_phase(self) -> int:
         """How many steps there are up to and including the last phase that is done."""
         steps = enumerate(self.steps, 1)

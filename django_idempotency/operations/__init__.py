@@ -1,10 +1,11 @@
 """Operations: phases and calls to other systems that can go on after a kill at any point."""
 
+from ..claims.hold_reasons import MisusedOperation
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable
 from ..core.operations import DidNotHappen, Happened, Unknown
 from ..core.states import Record
-from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, MisusedOperation, OperationChanged
+from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, OperationChanged
 from .declare import Operation, operation
 from .steps import Op
 

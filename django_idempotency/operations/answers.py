@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from django.core.exceptions import ImproperlyConfigured
-
 from ..claims.packing import note_operation
 from ..core.documents import NotStorable
 from ..core.errors import LoggableError, NeedsReview, without_arguments
@@ -100,10 +98,6 @@ class Declined(Exception):
 
 class CallInTransaction(LoggableError, RuntimeError):
     """A call to another system was made inside a transaction, whose rollback would undo the record of the call."""
-
-
-class MisusedOperation(LoggableError, ImproperlyConfigured):
-    """An operation, or the view around it, has a mistake."""
 
 
 class MayNotSendAgain(NeedsReview, RuntimeError):

@@ -12,6 +12,7 @@ from asgiref.sync import iscoroutinefunction
 from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..claims.claiming import database_for
+from ..claims.hold_reasons import MisusedOperation
 from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.operations import Definition, Resolution, register
@@ -25,7 +26,7 @@ from ..core.policy import (
     text as check_text,
 )
 from ..core.states import IdempotencyMode, Record
-from .answers import Answer, MisusedOperation
+from .answers import Answer
 from .run import run
 from .terms import agree
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import Any
 
+from ..claims.hold_reasons import MisusedOperation
 from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import find_misfit
@@ -15,7 +16,7 @@ from ..core.errors import NeedsReview
 from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
 from ..core.values import as_stored
-from .answers import Answer, Declined, MisusedOperation, OperationChanged, ResultNotStorable
+from .answers import Answer, Declined, OperationChanged, ResultNotStorable
 from .steps import Op
 from .terms import note_terms
 
@@ -34,7 +35,7 @@ def run(
         raise MisusedOperation(
             f"{definition.name!r} was called under a key whose operation has finished: one key, one effect."
         )
-    claim.has_run = True
+    claim.begin_operation(definition)
     progress = claim.progress
     if progress is None:
         terms = note_terms(claim.policy, current().resolve(definition.policy))
@@ -50,7 +51,7 @@ def run(
     given = deepcopy(dict(progress.parameters))
     is_resumed = claim.progress is not None
     try:
-        with _lost_phases_refused(claim, definition), _unstorable_reviewed(claim):
+        with _lost_phases_refused(claim), _unstorable_reviewed(claim):
             answer = function(op, **given)
     except TypeError as error:
         # Not before the call: a decorator may take or add an argument, which the signature does not show.
@@ -70,7 +71,7 @@ def run(
 
 
 @contextmanager
-def _lost_phases_refused(claim: PhasedClaim, definition: Definition) -> Iterator[None]:
+def _lost_phases_refused(claim: PhasedClaim) -> Iterator[None]:
     """:raises NeedsReview: the database has lost a phase. To repeat or reverse it could contradict a later call."""
 
     def refuse() -> None:
@@ -81,7 +82,7 @@ def _lost_phases_refused(claim: PhasedClaim, definition: Definition) -> Iterator
     try:
         yield
     except Exception as error:  # not only LeaseLost, which the operation may have caught
-        claim.record_lost_phases(error, stale_after=definition.stale_after.total_seconds())
+        claim.record_lost_phases(error)
         refuse()
         raise
 

@@ -6,24 +6,20 @@ goes on from the first step that is not recorded.
 
 from __future__ import annotations
 
-import logging
 import re
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from inspect import iscoroutine
 from typing import Any
 
-from django.db import connections, transaction
+from django.db import connections
 
 from ..awaiting import awaited
-from ..claims.blocks import Block
-from ..claims.claim import is_rolled_back
-from ..claims.hooks import isolate_hooks, run_dropped_hooks
-from ..claims.phased import LostConnection, PhasedClaim, UnansweredCall, UnconfirmedCommit
-from ..core.contexts import contextmanager
+from ..claims.hold_reasons import MisusedOperation, UnansweredCall
+from ..claims.phased import PhasedClaim
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable
 from ..core.errors import NeedsReview, OutcomeUnknown
@@ -31,21 +27,17 @@ from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import is_header_name, may_be_replayed
 from ..core.operations import Definition, may_send_again, overdue
 from ..core.progress import RESULT_NOT_STORABLE, Progress, Step, StepKind
-from ..core.states import Record, State
+from ..core.states import RecordedResponse
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
-from ..internals.django import db
 from ..internals.django.db import within_test_case
-from ..storage.errors import is_out_of_reach
-from ..storage.standbys import require_replicated
-from ..storage.transactions import commits_by_hand, mark_beginning, not_left_open, require_commit
+from ..storage.transactions import commits_by_hand
 from ..tracing import trace_step
 from .answers import (
     Answer,
     CallInTransaction,
     Declined,
     MayNotSendAgain,
-    MisusedOperation,
     OperationChanged,
     ResultNotStorable,
     as_response,
@@ -53,8 +45,6 @@ from .answers import (
     read_body,
 )
 from .terms import NAMESPACE
-
-logger = logging.getLogger("django_idempotency")
 
 
 class Op:
@@ -65,12 +55,10 @@ class Op:
         self._definition = definition
         self._progress = progress
         self._compensating = compensating
-        self._durable = not within_test_case(connections[claim.store.alias])
         self._begun: set[str] = set()
         """The names of the steps that this run has reached. A call may have no answer yet."""
         self._done: set[str] = set()
         """The names of the steps that this run has ended."""
-        self._has_lost_connection = False
         self._refusal: NeedsReview | None = None
         """Why this run may take no further step. The record does not show it."""
 
@@ -109,24 +97,15 @@ class Op:
         return trace_step(self._definition.name, kind, name, self._claim.row.id)
 
     def _commit_phase(self, name: str, fn: Callable[[], Any]) -> Step:
-        hit_failpoint("before_phase", name)
-        with self._committing(f"the phase {name!r}", lambda record: record.progress and record.progress.step(name)):
-            result = as_stored(self._run_in_transaction(fn), f"the result of the phase {name!r}")
-            step = Step(name, StepKind.PHASE, done=True, result=result, compensating=self._compensating)
-            progress = self._write(step)
-            hit_failpoint("before_phase_commit", name)
-        self._set_progress(progress)
-        hit_failpoint("after_phase", name)
-        return step
+        def run() -> Progress:
+            result = as_stored(self._claim.run_in_phase(fn), f"the result of the phase {name!r}")
+            return self._progress.with_step(self._new_step(name, StepKind.PHASE, done=True, result=result))
 
-    def _run_in_transaction(self, fn: Callable[[], Any]) -> Any:
-        result = awaited(fn())
-        self._require_intact()  # On another connection, the record of the step would commit without its effect.
-        return result
+        self._progress = self._claim.commit_phase(name, run)
+        return self._progress.steps[-1]
 
-    def _require_intact(self) -> None:
-        if fault := self._block.find_fault():
-            raise MisusedOperation(f"The transaction of a phase is not committed: {fault}.")
+    def _new_step(self, name: str, kind: StepKind, **fields: Any) -> Step:
+        return Step(name, kind, compensating=self._compensating, **fields)
 
     def call(self, name: str, fn: Callable[[str], Any]) -> Any:
         """Send a request to another system, outside any transaction.
@@ -158,29 +137,23 @@ class Op:
         except Declined as decline:
             declined, result = True, decline.result
         except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
-            self._claim.doubt = UnansweredCall(name, error)
-            raise OutcomeUnknown from self._claim.doubt
+            raise OutcomeUnknown from self._claim.note_doubt(UnansweredCall(name, error))
         hit_failpoint("after_call", name)
         try:
             result = as_stored(result, f"the result of the call {name!r}")
         except NotStorable as error:
-            refusal = self._claim.doubt = self._insist_on(ResultNotStorable(str(error)))
-            self._set_progress(self._write(replace(step, result=RESULT_NOT_STORABLE)))
+            refusal = self._claim.note_doubt(self._insist_on(ResultNotStorable(str(error))))
+            self._record(replace(step, result=RESULT_NOT_STORABLE))
             raise refusal from error
         answered = replace(step, done=True, declined=declined, result=result)
-        self._set_progress(self._write(answered))
-        self._claim.doubt = None
+        self._record(answered)
         hit_failpoint("after_call_stored", name)
         return answered
 
     def _announce(self, name: str, started: Step | None) -> Step:
         """Record the call before each attempt to send it. An owner that has lost its lease fails here, and sends
         nothing."""
-        try:
-            now = self._claim.store.now()
-        except Exception as error:
-            self._claim.has_lost_session |= is_out_of_reach(error)
-            raise
+        now = self._claim.now()
         if self._compensating:
             self._refuse_late_reversal(now)
         if started is not None and not may_send_again(self._definition, started, now=now):
@@ -190,24 +163,15 @@ class Op:
             )
             # Outside a reversal, a resolver may still find out what became of the call.
             raise self._insist_on(refusal) if self._compensating else refusal
-        step = started or Step(name, StepKind.CALL, key=self.derived_key(name), started_at=now)
+        step = started or self._new_step(name, StepKind.CALL, key=self.derived_key(name), started_at=now)
         # A reversal begins with its first step, even if that call was sent before.
         compensating = step.compensating or self._compensating
         step = replace(step, result=None, sends=step.sends + 1, compensating=compensating)
         hit_failpoint("before_call_started", name)
-        before = self._progress
-        self._set_progress(self._write(step))
-        if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
-            self._set_progress(self._advance(before))
-        self._require_same_connection()
         try:
-            require_replicated(connections[self._claim.store.alias])
-        except OutcomeUnknown:
-            try:
-                self._set_progress(self._advance(before))
-            finally:  # The operation may catch the error, and must not go on without its call.
-                self._claim.unconfirmed = UnconfirmedCommit(f"the call {name!r} on a standby")
-            raise
+            self._claim.announce_call(step, self._progress)
+        finally:
+            self._progress = self._claim.progress or self._progress
         return step
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
@@ -224,19 +188,18 @@ class Op:
             )
         _check_headers(headers)
         _require_function(fn, "op.finish")
-        with (
-            self._trace("finish", "finish"),
-            self._committing("op.finish", lambda record: record.state is State.SEALED),
-        ):
+
+        def respond() -> RecordedResponse:
             # In an Answer, because reports of errors would show the result in a variable of its own.
-            answer = Answer(status, as_stored(self._run_in_transaction(fn), "the result of finish", in_order=False))
+            answer = Answer(status, as_stored(self._claim.run_in_phase(fn), "the result of finish", in_order=False))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
-            answer = Answer(status, read_body(sent.body or b""))
-            self._claim.seal(pack_response(sent, self._claim.policy, self._definition), durable=self._durable)
-        self._claim.sealed = sent
-        self._claim.log_sealed(sent)
-        hit_failpoint("after_commit")
-        return answer
+            read_body(sent.body or b"")  # A result that no retry could read must not be committed.
+            return sent
+
+        pack = partial(pack_response, policy=self._claim.policy, definition=self._definition)
+        with self._trace("finish", "finish"):
+            sent = self._claim.commit_response(respond, pack)
+        return Answer(status, read_body(sent.body or b""))
 
     def _begin(self, name: str, kind: StepKind) -> Step | None:
         """Return what is recorded of a step. :raises OperationChanged: the record does not fit the code."""
@@ -257,7 +220,7 @@ class Op:
         return step
 
     def _end(self, step: Step) -> Any:
-        self._require_same_connection()
+        self._claim.require_same_connection()
         self._done.add(step.name)
         # A copy: if the operation changes the result, that must not be recorded with the next step.
         return deepcopy(step.result)
@@ -268,21 +231,13 @@ class Op:
         :param again: the call that is about to be sent again.
         :raises OutcomeUnknown: a call has no answer yet.
         """
-        if threading.get_ident() != self._claim.thread:
-            raise MisusedOperation(
-                f"{what} in another thread: all steps of an operation must run in one thread. "
-                "In asynchronous code, use await acall(operation, ...) from django_idempotency.awaiting."
-            )
-        if self._claim.sealed is not None:
-            raise MisusedOperation(f"{what} after op.finish.")
-        if self._claim.unconfirmed is not None:
-            raise OutcomeUnknown from self._claim.unconfirmed
+        self._claim.check_next_step(what)
         if self._refusal is not None:
             raise self._refusal
         # Each call is checked too. But a phase in front of it would have given the money back in the books by then.
         if self._compensating and not self._progress.compensating:
-            self._refuse_late_reversal(self._claim.store.now())
-        self._require_same_connection()
+            self._refuse_late_reversal(self._claim.now())
+        self._claim.require_same_connection()
         if self._claim.progress is not None and self._claim.progress is not self._progress:
             raise MisusedOperation(f"{what}, after {self._claim.progress.operation!r} has begun under the same key.")
         others = [step for step in self._progress.steps if step is not again]
@@ -311,90 +266,8 @@ class Op:
         self._refusal = refusal
         return refusal
 
-    def _require_same_connection(self) -> None:
-        """End this run if it has lost its connection. A retry or a sweeper begins at the top of the function.
-
-        A new connection lacks what the operation or a middleware has set in the old one, such as the tenant.
-        """
-        if self._has_lost_connection:
-            raise OutcomeUnknown from LostConnection()
-
-    def _write(self, step: Step) -> Progress:
-        """Write the step to the record. Outside a transaction, that commits it."""
-        return self._advance(self._progress.with_step(step))
-
-    def _advance(self, progress: Progress) -> Progress:
-        connection = connections[self._claim.store.alias]
-        driver = connection.connection
-        self._claim.advance(progress, stale_after=self._definition.stale_after.total_seconds(), durable=self._durable)
-        self._has_lost_connection |= driver not in (None, connection.connection)
-        return progress
-
-    def _set_progress(self, progress: Progress) -> None:
-        """Go on from ``progress``, which is committed."""
-        self._progress = self._claim.progress = progress
-        self._claim.unconfirmed = None
-
-    @contextmanager
-    def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
-        """Run a step in its transaction. After an error, the record decides whether the step has failed."""
-        connection = connections[self._claim.store.alias]
-        if commits_by_hand(connection):
-            raise MisusedOperation(
-                f"Autocommit was switched off on {connection.alias!r}: {what} would end without a COMMIT, and its "
-                "answer would be lost. Leave it on in an operation."
-            )
-        hooks: list[Any] = []
-        driver, has_closed_it = connection.connection, False
-        nesting = db.read_nesting(connection)
-        try:
-            atomic = transaction.atomic(using=connection.alias, durable=True)
-            with not_left_open(connection):
-                atomic.__enter__()
-            block = self._block = Block(connection, atomic)
-            try:
-                mark_beginning(connection)
-                if self._durable:
-                    self._claim.watch_transaction()
-                if self._claim.transactions.on_reopen is not None:
-                    self._claim.transactions.on_reopen()
-                yield
-                self._require_intact()  # A codec is code of the project too.
-                if self._durable:
-                    hooks = isolate_hooks(connection)
-                self._claim.unconfirmed = UnconfirmedCommit(what)
-                require_commit(connection)
-            except BaseException as error:
-                try:
-                    self._claim.close_generators(error, block)
-                    has_closed_it = db.was_closed(connection) or bool(block.find_fault())  # as in each retry
-                finally:
-                    block.roll_back()
-                raise
-            block.commit()
-        except BaseException as error:
-            if db.count_blocks(connection) > len(nesting.blocks):  # A time limit has come between two statements.
-                db.rewind(connection, nesting)
-            if not isinstance(error, Exception):
-                raise
-            if not self._is_committed(error, is_recorded):
-                self._claim.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
-                raise
-            logger.exception("%s is committed; what follows the COMMIT failed.", self._claim.row.id)
-            run_dropped_hooks(hooks)
-        finally:
-            self._has_lost_connection |= driver not in (None, connection.connection)
-
-    def _is_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
-        """Return ``True`` if only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
-        if self._claim.unconfirmed is None:
-            return False
-        record = self._claim.look_up(error)
-        if record is not None and is_recorded(record):
-            return True
-        if is_rolled_back(error):
-            self._claim.unconfirmed = None
-        return False
+    def _record(self, step: Step) -> None:
+        self._progress = self._claim.record(self._progress.with_step(step))
 
 
 _LONGEST_NAME = 255  # the length of the column

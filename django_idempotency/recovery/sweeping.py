@@ -24,7 +24,8 @@ from django.utils.module_loading import autodiscover_modules
 
 from ..claims.blocks import refuse_outer_block
 from ..claims.claim import current_claim
-from ..claims.phased import PhasedClaim, describe
+from ..claims.hold_reasons import MisusedOperation, describe
+from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..conf import current
 from ..core.documents import NotStorable
@@ -38,9 +39,8 @@ from ..core.states import ClaimRow, IdempotencyMode, Record
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..internals.django import db
-from ..internals.django.db import within_test_case
 from ..monitoring import history
-from ..operations.answers import MisusedOperation, ResultNotStorable
+from ..operations.answers import ResultNotStorable
 from ..operations.run import run
 from ..operations.terms import restore_terms
 from ..signals import report
@@ -313,9 +313,8 @@ def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition
     except NotStorable as error:
         raise ResultNotStorable(str(error)) from error
     found = progress.with_step(replace(open_call, done=True, declined=resolution.declined, result=result))
-    durable = not within_test_case(connections[claim.store.alias])
-    claim.advance(found, stale_after=definition.stale_after.total_seconds(), durable=durable)
-    claim.progress = found
+    claim.begin_operation(definition)
+    claim.record(found)
     return False
 
 

@@ -24,7 +24,7 @@ def find_documented(docs):
     paths = {*IN_PROSE, *re.findall(r"<!-- from source: api (\S+)", text)}
     for module, row in re.findall(rf"^\| `({PACKAGE}\b[\w.]*)` \| (`\w+`(?:, `\w+`)*)", text, re.MULTILINE):
         paths |= {f"{module}.{name}" for name in re.findall(r"\w+", row)}
-    for module, names in re.findall(r"<!-- from source: brief (\S+) (.+?) -->", text):
+    for module, names in re.findall(r"<!-- from source: brief ([a-z_.]+) (.+?) -->", text):
         paths |= {f"{module}.{name}" for name in names.split()}
     mentioned = set(re.findall(r"(?:`|[\w)\]]\.|def )([A-Za-z]\w*)", text)) - NAMESAKES
     for path in sorted(paths):

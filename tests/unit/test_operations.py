@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from django_idempotency import BodyCodec, IdempotencyMode, IdempotencyPolicy, OutcomeRules
-from django_idempotency.claims.phased import UnansweredCall, UnfinishedOperation, describe
+from django_idempotency.claims.hold_reasons import UnansweredCall, UnfinishedOperation, describe
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.operations import may_send_again, overdue, registry
 from django_idempotency.core.policy import PolicyError
