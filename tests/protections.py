@@ -79,7 +79,14 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),
     ),
     "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
-    "announcement of a call": (Edit("claims/phased.py", "        self.record(before.with_step(call))\n", ""),),
+    "announcement of a call": (Edit("claims/phased.py", "self.record(before.with_step(call))\n        if", "if"),),
+    "doubt of an earlier attempt": (
+        Edit("operations/calls.py", "if call.sends - call.not_executed > 1:", "if False:"),
+    ),
+    "recovery beside retries": (
+        Edit("operations/resolving.py", "found = _look_up(", "found = None if is_retry else _look_up("),
+        Edit("claims/claiming.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),
+    ),
     "derived key": (
         Edit("core/derivation.py", "framed_digest(_PURPOSE, *parts.values())", '__import__("secrets").token_bytes(32)'),
     ),
@@ -109,6 +116,8 @@ EXPECTED_IN = {
     "lease check": "tests/integration/test_store.py",
     "review": "tests/integration/test_operation_runs.py",
     "announcement of a call": "tests/integration/test_operation_runs.py",
+    "doubt of an earlier attempt": "tests/integration/test_call_recovery.py",
+    "recovery beside retries": "tests/integration/test_recovery_properties.py",
     "derived key": "tests/unit/test_derivation.py",
     "isolation check": "tests/concurrency/test_isolation.py",
     "end of an asynchronous view": "tests/concurrency/test_async_views.py",

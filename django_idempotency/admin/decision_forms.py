@@ -13,11 +13,12 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
 from ..core.documents import NotStorable, as_document
+from ..core.operations import Happened
 from ..core.states import ClaimVersion, IdempotencyMode
 from ..operations.answers import WITHOUT_CONTENT
 from ..recovery import decisions
 from ..recovery.display import ON_SCREEN
-from ..recovery.sweeping import SweepOutcome
+from ..recovery.sweeping import SweepOutcome, SweptClaim
 
 Note = Callable[[], object]
 Message = tuple[int, str]
@@ -66,10 +67,30 @@ class ResponseForm(DecisionForm):
             self.add_error("body", _("A response with this status has no body."))
         elif not bodiless and "status" in cleaned:
             try:
-                cleaned["data"] = as_document(json.loads(body), "body")
-            except (ValueError, RecursionError, NotStorable) as error:
-                self.add_error("body", _("This is not JSON that can be stored: %s") % error)
+                cleaned["data"] = _read_json(body, "body")
+            except forms.ValidationError as error:
+                self.add_error("body", error)
         return cleaned
+
+
+class CallResultForm(DecisionForm):
+    result = forms.CharField(
+        label=pgettext_lazy("idempotency", "Result"),
+        widget=forms.Textarea(attrs={"rows": 8, "class": "vLargeTextField"}),
+        help_text=gettext_lazy("JSON, as the operation expects it from this call. It cannot be changed afterwards."),
+    )
+
+    field_order = ("result", "reason")
+
+    def clean_result(self) -> Any:
+        return _read_json(self.cleaned_data["result"], "result")
+
+
+def _read_json(text: str, name: str) -> Any:
+    try:
+        return as_document(json.loads(text), name)
+    except (ValueError, RecursionError, NotStorable) as error:
+        raise forms.ValidationError(_("This is not JSON that can be stored: %s") % error) from error
 
 
 class ManualDecision:
@@ -91,6 +112,9 @@ class ManualDecision:
 
     form: type[DecisionForm] = DecisionForm
 
+    def applies_to(self, key: Any) -> bool:
+        return True
+
     def is_permitted(self, request: HttpRequest, key: Any) -> bool:
         return request.user.has_perm(f"django_idempotency.{self.codename}")
 
@@ -110,16 +134,54 @@ class SweepNow(ManualDecision):
     codename = "change_idempotencykey"
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
-        swept = decisions.sweep_by_person(key._state.db, seen, note)
-        return {
-            SweepOutcome.FINISHED: (messages.SUCCESS, _("The operation is finished.")),
-            SweepOutcome.RELEASED: (messages.SUCCESS, _("Nothing was saved here. A retry can run it again.")),
-            SweepOutcome.POSTPONED: (
-                messages.WARNING,
-                _("The outcome is still unknown, and will be checked again: %s") % swept.reason,
-            ),
-            SweepOutcome.NEEDS_REVIEW: (messages.WARNING, _("It needs a decision: %s") % swept.reason),
-        }[swept.outcome]
+        return _report(decisions.sweep_by_person(key._state.db, seen, note))
+
+
+def _report(swept: SweptClaim) -> Message:
+    return {
+        SweepOutcome.FINISHED: (messages.SUCCESS, _("The operation is finished.")),
+        SweepOutcome.RELEASED: (messages.SUCCESS, _("Nothing was saved here. A retry can run it again.")),
+        SweepOutcome.POSTPONED: (
+            messages.WARNING,
+            _("The outcome is still unknown, and will be checked again: %s") % swept.reason,
+        ),
+        SweepOutcome.NEEDS_REVIEW: (messages.WARNING, _("It needs a decision: %s") % swept.reason),
+    }[swept.outcome]
+
+
+class CallSucceeded(ManualDecision):
+    slug = "succeeded"
+    title = gettext_lazy("The call succeeded")
+    explanation = gettext_lazy(
+        "The other system shows that it has executed the call. The operation goes on with this result, and books it."
+    )
+    history = "Recorded that the call succeeded."
+    codename = "resolve_idempotencykey"
+    form = CallResultForm
+    declined = False
+
+    def applies_to(self, key: Any) -> bool:
+        return _find_awaited_key(key) is not None
+
+    def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
+        outcome = Happened(cleaned["result"], declined=self.declined)
+        return _report(decisions.answer_by_person(key._state.db, seen, note, _find_awaited_key(key) or "", outcome))
+
+
+class CallFailed(CallSucceeded):
+    slug = "failed"
+    title = gettext_lazy("The call failed")
+    explanation = gettext_lazy(
+        "The other system has not executed the call, and no longer will. The operation goes on as after a refusal."
+    )
+    history = "Recorded that the call failed."
+    declined = True
+
+
+def _find_awaited_key(key: Any) -> str | None:
+    """Return the derived key of the call whose answer the operation needs, from the steps as they are stored."""
+    last = key.steps[-1] if key.steps else {}
+    return None if last.get("done") else last.get("key")
 
 
 class Release(ManualDecision):
@@ -149,7 +211,7 @@ class Resolve(ManualDecision):
     title = ON_SCREEN["mark resolved"]
     explanation = gettext_lazy(
         "You know what happened. Every retry gets this answer from now on, for good. It books nothing: if money was "
-        "taken, book that first."
+        "taken, book that afterwards."
     )
     history = "Recorded the answer {status}."
     codename = "resolve_idempotencykey"
@@ -160,7 +222,7 @@ class Resolve(ManualDecision):
         return messages.SUCCESS, _("The answer is recorded.")
 
 
-MANUAL_DECISIONS = (SweepNow(), Release(), Resolve())
+MANUAL_DECISIONS = (SweepNow(), CallSucceeded(), CallFailed(), Release(), Resolve())
 
 
 def _has_saved_nothing(key: Any) -> bool:

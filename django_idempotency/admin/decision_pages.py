@@ -39,9 +39,10 @@ class DecisionPages(KeyPages):
         if not _has_expired(key):
             left = format_duration(key.lease_left)
             return {"no_decisions": _("Nothing yet: an attempt may still work on it. Look again in %s.") % left}
-        urls = [self.address_of(key, each.slug) if each.is_permitted(request, key) else "" for each in MANUAL_DECISIONS]
+        offered = [each for each in MANUAL_DECISIONS if each.applies_to(key)]
+        urls = [self.address_of(key, each.slug) if each.is_permitted(request, key) else "" for each in offered]
         if any(urls):
-            return {"decisions": list(zip(MANUAL_DECISIONS, urls, strict=True))}
+            return {"decisions": list(zip(offered, urls, strict=True))}
         text = _("Your account may only look. If it cannot wait, send the address of this page to whoever is on call.")
         return {"no_decisions": text}
 

@@ -14,7 +14,7 @@ from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
 from ..core.headers import RAISED
-from ..core.progress import StepKind, has_answered
+from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.states import RecordedResponse
 from ..recovery.display import ON_SCREEN, find_state, format_time
 from .base import sees_all_databases
@@ -166,6 +166,8 @@ def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
         return None, text % name
     if step.get("declined"):
         text = _("Called another system (%s): declined")
+    elif was_never_executed(step):
+        text = _("Called another system (%s): not executed yet")
     elif has_answered(step):
         text = _("Called another system (%s): answered")
     else:

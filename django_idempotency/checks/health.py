@@ -17,7 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Count, Max, Min
 
 from ..conf import current
-from ..core.operations import overdue
+from ..core.open_calls import overdue
 from ..core.progress import Progress
 from ..core.states import State
 from ..core.wording import in_words, number_of
@@ -184,9 +184,9 @@ def _remembered_for(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
     if definition is None or claim.steps is None:
         return None
     call = Progress.from_documents(claim.operation, {}, claim.steps).open_call
-    if call is None or call.started_at is None or not overdue(definition, call, now=now):
+    if call is None or call.started_at is None or not overdue(definition.options_of(call), call, now=now):
         return None
-    return definition.downstream_retention - timedelta(seconds=now - call.started_at), claim.pk
+    return definition.options_of(call).retention - timedelta(seconds=now - call.started_at), claim.pk
 
 
 def _pruning(alias: str) -> Iterator[CheckMessage]:

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from time import monotonic
 from uuid import UUID, uuid4
 
@@ -23,7 +24,8 @@ from ..core.contexts import contextmanager
 from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
 from ..core.fingerprint import KEYED_SCHEME, SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
 from ..core.keys import record_id
-from ..core.operations import may_send_again, registry
+from ..core.open_calls import wait_before_retry, wait_for_sweeper
+from ..core.operations import registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
@@ -381,10 +383,15 @@ def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> No
     if record.progress.operation not in registry:  # The view may import it only when it runs.
         autodiscover_modules("operations")
     definition = registry.get(record.progress.operation)
-    open_call = record.progress.open_call
     if policy.mode is not IdempotencyMode.PHASED or definition is None:
         raise Held
     if record.needs_review:
         raise Held  # A person may be booking by hand what this request would book again.
-    if open_call is not None and not may_send_again(definition, open_call, now=store.now()):
+    wait = wait_for_sweeper(definition, record)
+    if (call := record.progress.awaited_call) is not None:
+        is_known = call.system in definition.systems
+        wait = max(wait, wait_before_retry(definition, call, now=store.now())) if is_known else inf
+    if wait == inf:
         raise Held
+    if (left := wait + (record.lease_left or 0.0)) > 0:
+        raise Held(min(left, policy.longest_pause))

@@ -21,6 +21,18 @@ class UnansweredCall(LoggableError):
         self.__cause__ = error
 
 
+class UnexecutedCall(LoggableError):
+    """A call of which no attempt was executed. The next one is due after ``backoff`` seconds."""
+
+    def __init__(self, step: str, error: Exception, backoff: float) -> None:
+        super().__init__(f"the call {step!r} was not executed, and will be tried again")
+        self.__cause__, self.backoff = error, backoff
+
+
+class NotKnownYet(LoggableError):
+    """The other system cannot tell yet what became of a call. Its retention limits for how long it is asked."""
+
+
 class UnconfirmedCommit(LoggableError):
     """A COMMIT that may or may not have succeeded."""
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
+from uuid import UUID, uuid5
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
@@ -22,6 +24,7 @@ from ..core.errors import (
     is_failure,
     with_causes,
 )
+from ..core.open_calls import wait_for_sweeper
 from ..core.operations import Definition, registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.policy import MOST_CUT_OFF_RUNS
@@ -39,8 +42,10 @@ from .claim import HandlerResult, is_rolled_back
 from .hold_reasons import (
     LostConnection,
     MisusedOperation,
+    NotKnownYet,
     UnansweredCall,
     UnconfirmedCommit,
+    UnexecutedCall,
     UnfinishedOperation,
     describe,
 )
@@ -49,8 +54,13 @@ from .leased import CommittedClaim
 
 logger = logging.getLogger("django_idempotency")
 
-_MANY_ATTEMPTS = 10
-"""An operation that has failed so often will hardly succeed a second later."""
+
+def token_after_answer(owner_token: UUID) -> UUID:
+    """Return the token that a running owner's claim gets with an answer from outside.
+
+    The old token cannot overwrite that answer, and the owner can tell by the new one that nobody else has the key.
+    """
+    return uuid5(owner_token, "answered")
 
 
 class PhasedClaim(CommittedClaim):
@@ -72,8 +82,11 @@ class PhasedClaim(CommittedClaim):
     """Whether this attempt has reached the operation."""
 
     _has_lost_connection = False
+    _stale_after = 0.0
+    _is_durable = True
 
-    _earlier_attempts = 0
+    taken_over: Record | None = None
+    """The record as it was when this attempt took it over."""
 
     _driver: Any = None
     """The connection of the driver when the view began."""
@@ -86,12 +99,11 @@ class PhasedClaim(CommittedClaim):
     def take_over(self, record: Record) -> bool:
         if not super().take_over(record):
             return False
-        self._earlier_attempts = record.attempts
         # Read the record again: the old owner may have committed a step before the take-over.
         now = self.store.find(self.row.id)
         if now is None or now.owner_token != self.row.owner_token:
             return False  # It is taken over again, or a replica has answered, which may lack steps.
-        self.progress = now.progress
+        self.taken_over, self.progress = now, now.progress
         # An operation that has begun keeps the rules of its record, and so its derived keys.
         self.row = replace(self.row, fingerprint=now.fingerprint, fingerprint_scheme=now.fingerprint_scheme)
         return True
@@ -240,6 +252,7 @@ class PhasedClaim(CommittedClaim):
 
     def announce_call(self, call: Step, before: Progress) -> None:
         """Record that ``call`` is about to be sent. If this raises an error, it must not be sent."""
+        self.doubt = None
         self.record(before.with_step(call))
         if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
             self.record(before)
@@ -252,6 +265,31 @@ class PhasedClaim(CommittedClaim):
             finally:  # The operation may catch the error, and must not go on without its call.
                 self._unconfirmed = UnconfirmedCommit(f"the call {call.name!r} on a standby")
             raise
+
+    def record_call(self, call: Step, before: Progress) -> Step:
+        """Record the outcome of a call, unless an answer from outside came first. Return what is recorded."""
+        try:
+            self.record(before.with_step(call))
+        except LeaseLost:
+            if answered := self.accept_outside_answer(call):
+                return answered
+            raise
+        return call
+
+    def accept_outside_answer(self, call: Step) -> Step | None:
+        """If ``answer_call`` has answered the call while this attempt waited, own the key again and return the call."""
+        try:
+            record = self.store.find(self.row.id)
+        except (DatabaseFailure, IdempotencyError):
+            return None
+        if record is None or record.progress is None or record.owner_token != token_after_answer(self.row.owner_token):
+            return None
+        logger.info("%s goes on with the answer that has come from outside.", self.row.id)
+        self.stop_renewal()
+        self.row = replace(self.row, owner_token=record.owner_token)
+        self.progress, self.doubt, self.ended = record.progress, None, None
+        self.start_renewal()
+        return record.progress.step(call.name)
 
     def note_doubt(self, reason: LoggableError) -> LoggableError:
         """Remember why a call has no answer, in case the operation catches the error. Return ``reason``."""
@@ -375,15 +413,33 @@ class PhasedClaim(CommittedClaim):
             # The COMMIT of the seal succeeded, and only the confirmation was lost.
             self.sealed = self.policy.unpack(record.response)
         else:
-            error = self.review_if_cut_off(error, self._earlier_attempts + 1) or error
-            cause = self.doubt or error or UnfinishedOperation()
-            traceback = None if isinstance(error, IdempotencyError) and error.retry_after is not None else error
-            needs_review = isinstance(error, NeedsReview)
-            # A retry may continue at once, unless another system may still be working on a call.
-            end_lease = not needs_review and record.progress is not None and record.progress.open_call is None
-            self.hold(describe(cause), sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=traceback)
-            lease_left = 0.0 if end_lease else record.lease_left or 0.0
-            raise OutcomeUnknown(retry_after=max(1.0, lease_left + self._time_for_sweeper())) from error
+            error = self.review_if_cut_off(error, record.attempts) or error
+            raise OutcomeUnknown(retry_after=max(1.0, self._hold_unfinished(record, error))) from error
+
+    def _hold_unfinished(self, record: Record, error: BaseException | None) -> float:
+        """Hold the key of an operation that has begun. Return the seconds after which a retry can go on."""
+        needs_review = isinstance(error, NeedsReview)
+        if isinstance(self.doubt, UnexecutedCall) and not needs_review:
+            self.back_off(self.doubt)
+            return self.doubt.backoff
+        reason = describe(self.doubt or error or UnfinishedOperation())
+        if not self._has_run:  # A sweeper asks for a review only if it finds its own reason again.
+            reason = record.held_reason or reason
+        is_expected = isinstance(error, NotKnownYet) or (isinstance(error, IdempotencyError) and error.retry_after)
+        # A retry may continue at once, unless another system may still be working on a call.
+        end_lease = not needs_review and record.progress is not None and record.progress.open_call is None
+        self.hold(
+            reason, sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=None if is_expected else error
+        )
+        return (0.0 if end_lease else record.lease_left or 0.0) + self._time_for_sweeper(record)
+
+    def back_off(self, reason: UnexecutedCall) -> None:
+        """Hold the key until the next attempt at a call is due. Nothing is under way, so a sweeper need not wait."""
+        self.stop_renewal()
+        if self.progress is not None:
+            with suppress(DatabaseFailure):  # The lease then ends later, by itself.
+                self._advance(self.progress, lease=reason.backoff, stale_after=0.0)
+        self.hold(describe(reason))
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
         """Return why no attempt should follow, if our own limit has ended a phase after so many ``attempts``."""
@@ -392,15 +448,14 @@ class PhasedClaim(CommittedClaim):
             return None
         return NeedsReview(f"a phase may go only {limit.seconds:g} s without a statement; raise {limit.option}")
 
-    def _time_for_sweeper(self) -> float:
-        """Return the seconds that the client must leave to a sweeper after the lease.
-
-        Each retry begins a new lease, so the claim would never become stale. But only a sweeper gets past a view that
-        refuses each retry before the operation, and only a sweeper asks a person to review one that fails each time.
-        """
-        is_in_vain = not self._has_run or self._earlier_attempts >= _MANY_ATTEMPTS
-        definition = registry.get(self.progress.operation) if self.progress and is_in_vain else None
-        return definition.time_for_sweeper.total_seconds() if definition else 0.0
+    def _time_for_sweeper(self, record: Record) -> float:
+        """Return the seconds that the client should leave to a sweeper after the lease."""
+        definition = registry.get(self.progress.operation) if self.progress else None
+        if definition is None:
+            return 0.0
+        # If the view has refused this retry before the operation, it will refuse the next one too.
+        is_in_vain = not self._has_run or wait_for_sweeper(definition, record) > 0
+        return definition.time_for_sweeper.total_seconds() if is_in_vain else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
         """Release the key, or return the record if an operation has begun under it.
@@ -430,7 +485,7 @@ class PhasedClaim(CommittedClaim):
         :param sweep_after: seconds until a sweeper may take over. None if only a person can decide.
         :param end_lease: the next request with the key may take over at once.
         """
-        of_call = self.doubt.__cause__ if isinstance(self.doubt, UnansweredCall) else None
+        of_call = self.doubt.__cause__ if isinstance(self.doubt, UnansweredCall | UnexecutedCall) else None
         logger.error("%s is held: %s", self.row.id, reason, exc_info=cause or of_call)
         self.ended = RequestOutcome.HELD
         self.stop_renewal()

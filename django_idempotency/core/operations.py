@@ -1,14 +1,15 @@
-"""Declared operations, and how to continue one that stopped half-way."""
+"""Declared operations, and the answers of their resolvers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from .errors import LoggableError
 from .policy import IdempotencyPolicy
-from .progress import Step
+from .progress import Progress, Step
 from .states import Record
 
 
@@ -36,68 +37,90 @@ class DidNotHappen:
 
 @dataclass(frozen=True)
 class Unknown:
-    """A resolver returns this if the other system cannot tell yet. The sweeper asks again later."""
+    """A resolver returns this if the other system cannot tell yet. It is asked again later."""
 
     reason: str = "the other system does not know yet"
 
 
+if TYPE_CHECKING:
+    # A resolver is asked only about an open call, so it need not check for None.
+    class _OpenCall(Step):
+        key: str
+        started_at: float
+
+    class _ProgressWithCall(Progress):
+        @property
+        def open_call(self) -> _OpenCall: ...
+
+        def step(self, name: str) -> Step | Any: ...
+
+    class RecordWithCall(Record):
+        progress: _ProgressWithCall
+
+else:
+    RecordWithCall = Record
+
 Resolution = Happened | DidNotHappen | Unknown
-Resolver = Callable[[Record], Resolution]
+Resolver = Callable[[RecordWithCall], Resolution | Awaitable[Resolution]]
+
+
+class UnknownCode(LoggableError):
+    """A record needs code that this process does not have. A deployment may be under way, so it is tried again."""
+
+
+@dataclass(frozen=True)
+class CallOptions:
+    """The options of a ``System``, completed by those of its operation."""
+
+    takes_keys: bool
+    resolver: Resolver | None = field(repr=False)  # A partial would show its arguments, such as an API key.
+    timeout: timedelta
+    retention: timedelta
+    give_up_after: timedelta
+
+    @property
+    def last_resend(self) -> timedelta:
+        """How long after its first attempt a call may be sent again: three quarters of the retention.
+
+        If the other system has forgotten the key, sending it again has a second effect. The last quarter is for a
+        person who decides.
+        """
+        return self.retention * 3 / 4
 
 
 @dataclass(frozen=True, eq=False)
 class Definition:
-    """An operation as it was declared. See :func:`django_idempotency.operations.operation` for the fields."""
+    """An operation as it was declared. See :func:`django_idempotency.operations.operation` for the fields.
+
+    :param systems: by their names. None stands for the calls that name no system.
+    """
 
     name: str
     function: Callable[..., Any]
-    downstream_takes_keys: bool
-    resolver: Resolver | None = field(repr=False)  # A partial would show its arguments, such as an API key.
+    systems: Mapping[str | None, CallOptions]
     void: Callable[..., Any] | None = field(repr=False)
-    call_timeout: timedelta
-    downstream_retention: timedelta
     stale_after: timedelta
     policy: IdempotencyPolicy
 
-    @property
-    def needs_person(self) -> bool:
-        """Whether only a person can find out what became of a call without an answer."""
-        return not self.downstream_takes_keys and self.resolver is None and self.void is None
+    def options_of(self, call: Step) -> CallOptions:
+        """:raises UnknownCode: the operation does not list the system that the call was sent to."""
+        if call.system not in self.systems:
+            raise UnknownCode(f"the call {call.name!r} went to {call.system!r}, which {self.name!r} does not list")
+        return self.systems[call.system]
+
+    def resolver_of(self, call: Step) -> Resolver | None:
+        resolver = self.options_of(call).resolver
+        # The operation's own resolver may look for the payment, and would take that for the answer to its refund.
+        return None if call.compensating and resolver is self.systems[None].resolver else resolver
+
+    def needs_person(self, options: CallOptions) -> bool:
+        """Return whether only a person can find out what became of such a call without an answer."""
+        return not options.takes_keys and options.resolver is None and self.void is None
 
     @property
     def time_for_sweeper(self) -> timedelta:
         """How long after the end of a lease a sweeper has taken over. By default, one looks each minute."""
         return self.stale_after + timedelta(minutes=1)
-
-    @property
-    def last_resend(self) -> timedelta:
-        """How long after its first attempt a call may be sent again: three quarters of ``downstream_retention``.
-
-        If the other system has forgotten the key, sending it again has a second effect. The last quarter is for a
-        person who decides.
-        """
-        return self.downstream_retention * 3 / 4
-
-
-def may_send_again(definition: Definition, call: Step, *, now: float) -> bool:
-    """Return ``True`` if a call without an answer can be sent again and has no second effect, ``False`` otherwise.
-
-    :param now: the time by the same clock as ``call.started_at``.
-    """
-    return definition.downstream_takes_keys and not overdue(definition, call, now=now)
-
-
-def overdue(definition: Definition, call: Step, *, now: float) -> bool:
-    """Return ``True`` if the other system may soon forget the key of the call, ``False`` otherwise."""
-    return time_until_overdue(definition, call, now=now) <= 0
-
-
-def time_until_overdue(definition: Definition, call: Step, *, now: float) -> float:
-    """Return the seconds until the call is overdue, or a negative number if it has been so for a while."""
-    if call.started_at is None:
-        return 0.0
-    # A call from the future was sent while the clock was wrong, and nobody knows its age.
-    return definition.last_resend.total_seconds() - abs(now - call.started_at)
 
 
 registry: dict[str, Definition] = {}

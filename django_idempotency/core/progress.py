@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any
@@ -32,6 +32,9 @@ class Step:
     :param started_at: when a call was recorded first, in seconds since the epoch by the database's clock.
     :param sends: how many attempts to send a call were recorded. The last one may not have been sent.
     :param compensating: the step reverses the effect of others. Once one such step is recorded, the reversal goes on.
+    :param system: the name of the system that a call goes to. None if the options of the operation describe it.
+    :param not_executed: how many of the first ``sends`` in a row are known to have had no effect.
+    :param patches: the names for which ``op.patched`` has returned True since the step before.
     """
 
     name: str
@@ -43,6 +46,21 @@ class Step:
     started_at: float | None = None
     sends: int = 0
     compensating: bool = False
+    system: str | None = None
+    not_executed: int = 0
+    patches: Sequence[str] = ()
+
+    @property
+    def was_never_executed(self) -> bool:
+        """Whether this call has no answer yet, and each attempt is known to have had no effect."""
+        return not self.done and 0 < self.sends == self.not_executed
+
+    def with_answer(self, result: Any, *, declined: bool) -> Step:
+        return replace(self, done=True, declined=declined, result=result)
+
+
+_SINCE_FORMAT_4 = ("system", "not_executed", "patches")
+"""Stored only if they are set. Workers of format 3 then refuse just the records that they would misunderstand."""
 
 
 @dataclass(frozen=True)
@@ -67,14 +85,23 @@ class Progress:
 
     @property
     def open_call(self) -> Step | None:
-        """The call without an answer, if there is one. It is unknown whether it took effect."""
-        return next((step for step in self.steps if step.kind is StepKind.CALL and not step.done), None)
+        """The latest call without an answer, if there is one."""
+        return next((step for step in reversed(self.steps) if step.kind is StepKind.CALL and not step.done), None)
 
     @property
     def awaited_call(self) -> Step | None:
         """The call whose answer the next run needs. A reversal needs none for the call that it reverses."""
-        calls = (step for step in self.steps if step.kind is StepKind.CALL and not step.done)
-        return next((call for call in calls if call.compensating == self.compensating), None)
+        call = self.open_call
+        return call if call is not None and call.compensating == self.compensating else None
+
+    @property
+    def patches(self) -> set[str]:
+        return {name for step in self.steps for name in step.patches}
+
+    @property
+    def not_executed(self) -> int:
+        """How many attempts, at all calls together, are known to have had no effect."""
+        return sum(step.not_executed for step in self.steps)
 
     @property
     def steps_to_last_phase(self) -> int:
@@ -123,7 +150,8 @@ class Progress:
         for step in self.steps:
             encoded = encode(step.result, f"the result of {step.name!r}")
             types = {"types": encoded.types} if encoded.types or is_extended else {}
-            documents.append(vars(step) | {"kind": step.kind.value, "result": encoded.document} | types)
+            fields = {name: value for name, value in vars(step).items() if value or name not in _SINCE_FORMAT_4}
+            documents.append(fields | {"kind": step.kind.value, "result": encoded.document} | types)
         return documents
 
     @classmethod
@@ -142,6 +170,11 @@ class Progress:
 def has_answered(step: Mapping[str, Any]) -> bool:
     """Return whether the other system has answered a call, given as it is stored."""
     return bool(step.get("done")) or step.get("result") == RESULT_NOT_STORABLE
+
+
+def was_never_executed(step: Mapping[str, Any]) -> bool:
+    """Return ``Step.was_never_executed`` of a call, given as it is stored."""
+    return not step.get("done") and "not_executed" in step and step["not_executed"] == step.get("sends")
 
 
 def outline_of(step: Mapping[str, Any]) -> dict[str, Any]:

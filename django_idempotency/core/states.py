@@ -6,7 +6,10 @@
     (no row) ───────────▶ IN_FLIGHT ─────────────▶ SEALED ──▶ (expired: dropped, or replaced by a claim)
         ▲                 │  ▲   │                 │   ▲
         └─── release ─────┘  └───┘                 └───┘
-                             renew, take over      forget
+                             renew, take over,     forget
+                             hand over
+
+A claim is handed over when an answer to its call comes from outside. Its owner then cannot overwrite that answer.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ class ShowReport(reports.DatabaseReport):
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("key", metavar="KEY", nargs="?", help="a key or an id, as it was pasted")
+    parser.add_argument("key", metavar="KEY", nargs="?", help="a key, an id, or the derived key of a call in flight")
     parser.add_argument("--customer", help="the name, e-mail address or id of a user; or a caller, such as company:7")
     parser.add_argument("--scope", help="the whole scope of the key, as this command prints it")
     parser.add_argument(

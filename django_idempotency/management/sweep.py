@@ -13,7 +13,7 @@ import time
 from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -112,7 +112,8 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
             report.outcomes[swept.outcome] += 1
             reason = f": {swept.reason}" if swept.reason else ""
             line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}{reason}"
-            output.print([line], {"database": report.database, **asdict(swept)})
+            facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
+            output.print([line], {"database": report.database, **facts})
             report.is_cut_short = time.monotonic() >= deadline or report.outcomes.total() == options["limit"]
             if stop.asked or report.is_cut_short:
                 break

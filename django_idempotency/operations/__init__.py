@@ -3,11 +3,11 @@
 from ..claims.hold_reasons import MisusedOperation
 from ..core.derivation import derive_key
 from ..core.documents import NotStorable
-from ..core.operations import DidNotHappen, Happened, Unknown
-from ..core.states import Record
-from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, OperationChanged
+from ..core.operations import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
+from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, NotExecuted, OperationChanged
 from .declare import Operation, operation
 from .steps import Op
+from .systems import System
 
 __all__ = [
     "Answer",
@@ -17,11 +17,14 @@ __all__ = [
     "Happened",
     "MayNotSendAgain",
     "MisusedOperation",
+    "NotExecuted",
     "NotStorable",
     "Op",
     "Operation",
     "OperationChanged",
     "Record",
+    "Resolution",
+    "System",
     "Unknown",
     "derive_key",
     "operation",

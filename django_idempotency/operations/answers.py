@@ -10,8 +10,9 @@ from typing import Any
 from ..claims.packing import note_operation
 from ..core.documents import NotStorable
 from ..core.errors import LoggableError, NeedsReview, without_arguments
-from ..core.operations import Definition
+from ..core.operations import CallOptions, Definition
 from ..core.policy import ResolvedPolicy
+from ..core.progress import Step
 from ..core.states import RecordedResponse
 from ..core.values import Encoded, decode, encode
 
@@ -96,12 +97,33 @@ class Declined(Exception):
         return f"{type(self).__name__}(...)"
 
 
+class NotExecuted(Exception):
+    """This attempt has certainly had no effect, as after a 429. Raise it in the function of a call.
+
+    The call is tried again soon, even if the system takes no keys. An earlier attempt without an answer stays in doubt.
+
+    :param result: what ``Declined`` will carry if no attempt is executed within ``give_up_after``.
+    :param retry_after: the seconds that the other system has asked you to wait.
+    """
+
+    def __init__(self, result: Any = None, *, retry_after: float = 0.0) -> None:
+        super().__init__()  # Without the result, which logs would show.
+        self.result, self.retry_after = result, float(retry_after)
+
+
 class CallInTransaction(LoggableError, RuntimeError):
     """A call to another system was made inside a transaction, whose rollback would undo the record of the call."""
 
 
 class MayNotSendAgain(NeedsReview, RuntimeError):
     """A call may have taken effect, and sending it again could lead to a second effect."""
+
+
+def refuse_resend(call: Step, options: CallOptions) -> MayNotSendAgain:
+    return MayNotSendAgain(
+        f"the call {call.name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
+        f"one (downstream_retention={options.retention})"
+    )
 
 
 class OperationChanged(NeedsReview, RuntimeError):

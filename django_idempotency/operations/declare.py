@@ -2,36 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Sequence
 from datetime import timedelta
 from functools import update_wrapper
-from typing import Any
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec
 
 from asgiref.sync import iscoroutinefunction
 
-from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..claims.claiming import database_for
 from ..claims.hold_reasons import MisusedOperation
 from ..claims.phased import PhasedClaim
 from ..conf import current
-from ..core.operations import Definition, Resolution, register
+from ..core.operations import CallOptions, Definition, Resolver, register
 from ..core.policy import (
     IdempotencyPolicy,
     PolicyError,
     ResolvedPolicy,
     boolean as check_boolean,
     build_policy,
-    duration,
     text as check_text,
 )
-from ..core.states import IdempotencyMode, Record
+from ..core.states import IdempotencyMode
 from .answers import Answer
 from .run import run
+from .steps import Op
+from .systems import System, check_callable, check_duration
 from .terms import agree
 
+if TYPE_CHECKING:
+    import typing_extensions
 
-class Operation:
+    # With a default, so that a bare ``Operation`` stays a valid annotation.
+    Parameters = typing_extensions.ParamSpec("Parameters", default=...)
+else:
+    Parameters = ParamSpec("Parameters")
+
+
+class Operation(Generic[Parameters]):
     """A declared operation.
 
     In a view in PHASED mode, call it: it runs under the key of the request. Elsewhere, it needs ``@once``.
@@ -42,11 +50,13 @@ class Operation:
         update_wrapper(self, definition.function)
         self.definition = definition
 
-    def __call__(self, /, **parameters: Any) -> Answer:
+    def __call__(self, /, *unnamed: Parameters.args, **parameters: Parameters.kwargs) -> Answer:
         """Run under the key of the current request.
 
         :raises MisusedOperation: the current request has no key in PHASED mode.
         """
+        if unnamed:
+            raise TypeError(f"Pass the parameters of {self.definition.name!r} by name, because they are recorded so.")
         claim = find_current_claim()
         if not isinstance(claim, PhasedClaim):
             raise MisusedOperation(
@@ -85,13 +95,15 @@ def operation(
     name: str,
     *,
     downstream_takes_keys: bool = False,
-    resolver: Callable[[Record], Resolution | Awaitable[Resolution]] | None = None,
+    resolver: Resolver | None = None,
     void: Callable[..., Any] | None = None,
     call_timeout: timedelta = timedelta(seconds=10),
     downstream_retention: timedelta = timedelta(hours=24),
     stale_after: timedelta | None = None,
+    give_up_after: timedelta = timedelta(minutes=5),
+    systems: Sequence[System] = (),
     **fields: Any,
-) -> Callable[[Callable[..., Answer]], Operation]:
+) -> Callable[[Callable[Concatenate[Op, Parameters], Answer]], Operation[Parameters]]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
 
     :param name: identifies the operation in records. If you rename it, operations in flight need review. If ``@once``
@@ -99,7 +111,8 @@ def operation(
     :param downstream_takes_keys: the other system returns its recorded answer if it gets a key again. Only then is a
         call without an answer sent again.
     :param resolver: ``callable(record)`` that asks the other system about ``record.progress.open_call`` and returns
-        :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. It is called outside any transaction.
+        :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. A retry or a sweeper calls it, outside any
+        transaction.
     :param void: ``function(op, **parameters)`` that reverses an effect whose outcome is unknown, and finishes with the
         answer for the client. Its calls need names of their own: a call with the name of the open call sends the
         unanswered request again. The reversal must also hold if that request arrives later, because its owner may have
@@ -107,25 +120,30 @@ def operation(
     :param call_timeout: the longest time that a call takes.
     :param downstream_retention: how long the other system remembers a key. After three quarters of that time, a call is
         neither sent again nor reversed.
-    :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice ``call_timeout``).
+    :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice the longest
+        time-out of a call).
+    :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.
+    :param systems: each :class:`System` that a call names. The options above are their defaults.
     :param fields: of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes, body_codec, using and
         fingerprint. The others belong to a view.
     :raises PolicyError: an argument is wrong.
     """
-    options: dict[str, Any] = {
-        "downstream_takes_keys": downstream_takes_keys,
-        "resolver": resolver,
-        "void": void,
-        "call_timeout": call_timeout,
-        "downstream_retention": downstream_retention,
-        "stale_after": 2 * call_timeout if stale_after is None else stale_after,
-    }
-    _check(name, options, fields)
-    if resolver is not None:
-        options["resolver"] = lambda record: awaited(resolver(record))
+    _check(name, fields)
+    defaults = CallOptions(
+        takes_keys=check_boolean("downstream_takes_keys", downstream_takes_keys),
+        resolver=check_callable("resolver", resolver),
+        timeout=check_duration("call_timeout", call_timeout),
+        retention=check_duration("downstream_retention", downstream_retention),
+        give_up_after=check_duration("give_up_after", give_up_after),
+    )
+    options = _complete_systems(systems, defaults)
+    if stale_after is None:
+        stale_after = 2 * max(each.timeout for each in options.values())
+    check_duration("stale_after", stale_after)
+    check_callable("void", void)
     policy = build_policy(None, {**fields, "mode": IdempotencyMode.PHASED})
 
-    def declare(function: Callable[..., Answer]) -> Operation:
+    def declare(function: Callable[..., Answer]) -> Any:
         if isinstance(function, Operation):
             raise PolicyError(f"@operation({name!r}): {function.definition.name!r} is an operation already.")
         if iscoroutinefunction(function) or iscoroutinefunction(void):
@@ -133,7 +151,7 @@ def operation(
                 f"@operation({name!r}): write the operation and its void with def, not async def. The functions of its "
                 "steps may be asynchronous, and asynchronous code runs it by await acall(operation, ...)."
             )
-        definition = Definition(name=name, function=function, policy=policy, **options)
+        definition = Definition(name, function, options, void, stale_after, policy)
         register(definition)
         return Operation(definition)
 
@@ -141,19 +159,23 @@ def operation(
 
 
 _LONGEST_NAME = 255  # the length of the column
-_check_duration = duration(minimum=timedelta(milliseconds=1))
 _FIELDS = {"lease", "max_wait", "retention", "max_response_bytes", "body_codec", "using", "fingerprint"}
 FIELDS_OF_A_VIEW = {*IdempotencyPolicy.__dataclass_fields__, "operation"} - _FIELDS
 
 
-def _check(name: str, options: dict[str, Any], fields: dict[str, Any]) -> None:
+def _check(name: str, fields: dict[str, Any]) -> None:
     if foreign := fields.keys() & FIELDS_OF_A_VIEW:
         raise PolicyError(f"@operation({name!r}): {', '.join(sorted(foreign))} is for the policy of a view.")
     if len(check_text("The name of an operation", name)) > _LONGEST_NAME:
         raise PolicyError(f"The name of an operation must have at most {_LONGEST_NAME} characters, not {name!r}.")
-    check_boolean("downstream_takes_keys", options["downstream_takes_keys"])
-    for option in ("call_timeout", "downstream_retention", "stale_after"):
-        _check_duration(option, options[option])
-    for option in ("resolver", "void"):
-        if options[option] is not None and not callable(options[option]):
-            raise PolicyError(f"{option} must be a callable, not {options[option]!r}.")
+
+
+def _complete_systems(systems: Sequence[System], defaults: CallOptions) -> dict[str | None, CallOptions]:
+    if not isinstance(systems, Sequence) or not all(isinstance(each, System) for each in systems):
+        raise PolicyError(f"systems must be a list of System objects, not {systems!r}.")
+    options: dict[str | None, CallOptions] = {None: defaults}
+    for system in systems:
+        if system.name in options:
+            raise PolicyError(f"Two systems are named {system.name!r}. Give each its own name.")
+        options[system.name] = system.complete(defaults)
+    return options

@@ -17,17 +17,18 @@ from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
 from ..core.values import as_stored
 from .answers import Answer, Declined, OperationChanged, ResultNotStorable
+from .resolving import settle_open_call
 from .steps import Op
 from .terms import note_terms
 
 
 def run(
-    claim: PhasedClaim, definition: Definition, parameters: Mapping[str, Any] = {}, *, compensating: bool = False
+    claim: PhasedClaim, definition: Definition, parameters: Mapping[str, Any] = {}, *, is_retry: bool = True
 ) -> Answer:
     """Run an operation from its beginning, or from where an earlier run stopped.
 
     :param parameters: of the first run. A later run gets those that are recorded.
-    :param compensating: reverse the effect instead. Once a reversal has begun, every later run goes on with it.
+    :param is_retry: a client or a task waits for the answer. False for a sweeper.
     :raises OperationChanged: the record does not fit the code.
     :raises NotStorable: the parameters cannot be stored.
     """
@@ -42,7 +43,10 @@ def run(
         progress = Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
     elif progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
-    compensating = compensating or progress.compensating
+    with _lost_phases_refused(claim):
+        # Once a reversal has begun, every later run goes on with it.
+        compensating = settle_open_call(claim, definition, is_retry=is_retry) or progress.compensating
+    progress = claim.progress or progress
     function = definition.void if compensating else definition.function
     if function is None:
         raise OperationChanged(f"{definition.name!r} is being reversed, and has no void any more.")

@@ -15,35 +15,30 @@ from functools import partial
 from inspect import iscoroutine
 from typing import Any
 
-from django.db import connections
-
-from ..awaiting import awaited
-from ..claims.hold_reasons import MisusedOperation, UnansweredCall
+from ..claims.hold_reasons import MisusedOperation
 from ..claims.phased import PhasedClaim
 from ..core.derivation import derive_key
-from ..core.documents import NotStorable
-from ..core.errors import NeedsReview, OutcomeUnknown
+from ..core.errors import LoggableError, NeedsReview, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import is_header_name, may_be_replayed
-from ..core.operations import Definition, may_send_again, overdue
-from ..core.progress import RESULT_NOT_STORABLE, Progress, Step, StepKind
+from ..core.open_calls import may_send_again, overdue
+from ..core.operations import CallOptions, Definition, UnknownCode
+from ..core.progress import Progress, Step, StepKind
 from ..core.states import RecordedResponse
 from ..core.values import as_stored
-from ..failpoints import hit_failpoint
-from ..internals.django.db import within_test_case
-from ..storage.transactions import commits_by_hand
 from ..tracing import trace_step
 from .answers import (
     Answer,
-    CallInTransaction,
     Declined,
-    MayNotSendAgain,
     OperationChanged,
     ResultNotStorable,
     as_response,
     pack_response,
     read_body,
+    refuse_resend,
 )
+from .calls import attempt_call, refuse_transactions
+from .systems import System
 from .terms import NAMESPACE
 
 
@@ -59,13 +54,37 @@ class Op:
         """The names of the steps that this run has reached. A call may have no answer yet."""
         self._done: set[str] = set()
         """The names of the steps that this run has ended."""
-        self._refusal: NeedsReview | None = None
+        self._patches: dict[str, bool] = {}
+        """What ``patched`` has returned in this run."""
+        self._options = definition.systems[None]
+        self._refusal: LoggableError | None = None
         """Why this run may take no further step. The record does not show it."""
 
     @property
     def call_timeout(self) -> float:
-        """The seconds that a call may take. Pass them to the client library that makes the call."""
-        return self._definition.call_timeout.total_seconds()
+        """The seconds that a call may take. Pass them to the client library that makes the call. Read it inside the
+        function of the call, where it is the time-out of that call's system."""
+        return self._options.timeout.total_seconds()
+
+    @property
+    def open_call(self) -> Step:
+        """In a ``void``, the call whose unknown outcome has led to the reversal, with its ``name`` and ``key``."""
+        if not self._compensating:
+            raise MisusedOperation("op.open_call is for a void. An operation goes on only when its calls are answered.")
+        # If the void has sent that call again, it is the first step of the reversal.
+        return next(step for step in self._progress.steps if not step.done or step.compensating)
+
+    def patched(self, name: str) -> bool:
+        """Return False in a run that had passed this place before the change ``name`` was deployed, otherwise True.
+
+        Use it to add or drop a step while operations are in flight. In a ``void``, it returns whether the operation
+        has taken the new path.
+        """
+        _check_name(name, "patch")
+        if name not in self._patches:
+            has_later_steps = any(step.name not in self._begun for step in self._progress.steps)
+            self._patches[name] = name in self._progress.patches or not (has_later_steps or self._compensating)
+        return self._patches[name]
 
     def derived_key(self, step: str) -> str:
         """Return the key that :meth:`call` passes to the function of this step."""
@@ -97,23 +116,27 @@ class Op:
         return trace_step(self._definition.name, kind, name, self._claim.row.id)
 
     def _commit_phase(self, name: str, fn: Callable[[], Any]) -> Step:
-        def run() -> Progress:
+        # No closure over fn, here and in finish: a traceback would keep it alive, and so its unfinished generators.
+        def run(fn: Callable[[], Any]) -> Progress:
             result = as_stored(self._claim.run_in_phase(fn), f"the result of the phase {name!r}")
             return self._progress.with_step(self._new_step(name, StepKind.PHASE, done=True, result=result))
 
-        self._progress = self._claim.commit_phase(name, run)
+        self._progress = self._claim.commit_phase(name, partial(run, fn))
         return self._progress.steps[-1]
 
     def _new_step(self, name: str, kind: StepKind, **fields: Any) -> Step:
-        return Step(name, kind, compensating=self._compensating, **fields)
+        new = [patch for patch, applies in self._patches.items() if applies and patch not in self._progress.patches]
+        return Step(name, kind, compensating=self._compensating, patches=new or (), **fields)
 
-    def call(self, name: str, fn: Callable[[str], Any]) -> Any:
+    def call(self, name: str, fn: Callable[[str], Any], *, system: System | None = None) -> Any:
         """Send a request to another system, outside any transaction.
 
         :param fn: ``callable(key) -> result``. It sends the derived key with the request. If the answer is definitive,
-            it returns the result or raises :class:`Declined`. Any other exception means that the outcome is unknown,
-            and the key is held. It may be asynchronous.
-        :raises Declined: the other system refused, now or in an earlier run.
+            it returns the result or raises :class:`Declined`. If this attempt has certainly had no effect, it raises
+            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the key is held. It may be
+            asynchronous.
+        :param system: the :class:`System` that is called, if the options of the operation do not describe it.
+        :raises Declined: the other system refused, now or in an earlier run, or executed no attempt in time.
         :raises OutcomeUnknown: the other system may or may not have acted.
         :raises CallInTransaction: a transaction is open.
         """
@@ -121,58 +144,53 @@ class Op:
         if step is None or not step.done:
             _require_function(fn, f"op.call({name!r})")
             with self._trace("call", name):
-                step = self._send(name, fn, step)
+                options = self._find_options(system)
+                step = self._send(self._prepare_call(name, step, system.name if system else None), fn, options)
         result = self._end(step)
         if step.declined:
             raise Declined(result)
         return result
 
-    def _send(self, name: str, fn: Callable[[str], Any], started: Step | None) -> Step:
-        _refuse_transactions(name)
-        step = self._announce(name, started)
-        hit_failpoint("before_call", name)
-        declined = False
-        try:
-            result = awaited(fn(str(step.key)))
-        except Declined as decline:
-            declined, result = True, decline.result
-        except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
-            raise OutcomeUnknown from self._claim.note_doubt(UnansweredCall(name, error))
-        hit_failpoint("after_call", name)
-        try:
-            result = as_stored(result, f"the result of the call {name!r}")
-        except NotStorable as error:
-            refusal = self._claim.note_doubt(self._insist_on(ResultNotStorable(str(error))))
-            self._record(replace(step, result=RESULT_NOT_STORABLE))
-            raise refusal from error
-        answered = replace(step, done=True, declined=declined, result=result)
-        self._record(answered)
-        hit_failpoint("after_call_stored", name)
-        return answered
-
-    def _announce(self, name: str, started: Step | None) -> Step:
-        """Record the call before each attempt to send it. An owner that has lost its lease fails here, and sends
-        nothing."""
+    def _send(self, call: Step, fn: Callable[[str], Any], options: CallOptions) -> Step:
+        refuse_transactions(call.name)
         now = self._claim.now()
         if self._compensating:
             self._refuse_late_reversal(now)
-        if started is not None and not may_send_again(self._definition, started, now=now):
-            refusal = MayNotSendAgain(
-                f"the call {name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
-                f"one (downstream_retention={self._definition.downstream_retention})"
-            )
+        # If a deployment has added a system to the call, the earlier attempt was made under the options before.
+        if call.sends and not all(
+            may_send_again(each, call, now=now) for each in (options, self._definition.options_of(call))
+        ):
+            refusal = refuse_resend(call, options)
             # Outside a reversal, a resolver may still find out what became of the call.
             raise self._insist_on(refusal) if self._compensating else refusal
-        step = started or self._new_step(name, StepKind.CALL, key=self.derived_key(name), started_at=now)
-        # A reversal begins with its first step, even if that call was sent before.
-        compensating = step.compensating or self._compensating
-        step = replace(step, result=None, sends=step.sends + 1, compensating=compensating)
-        hit_failpoint("before_call_started", name)
+        self._options = options
         try:
-            self._claim.announce_call(step, self._progress)
+            return attempt_call(self._claim, self._progress, call, fn, options=options, now=now)
+        except ResultNotStorable as error:
+            self._insist_on(error)
+            raise
         finally:
+            self._options = self._definition.systems[None]
             self._progress = self._claim.progress or self._progress
-        return step
+
+    def _find_options(self, system: System | None) -> CallOptions:
+        systems = self._definition.systems
+        if system is None:
+            return systems[None]
+        if not isinstance(system, System) or systems.get(system.name) != system.complete(systems[None]):
+            raise MisusedOperation(
+                f"op.call(system=...) takes a System that is listed in @operation({self._definition.name!r}, "
+                "systems=[...]). A sweeper finds it there."
+            )
+        return systems[system.name]
+
+    def _prepare_call(self, name: str, started: Step | None, system: str | None) -> Step:
+        if started is None:
+            return self._new_step(name, StepKind.CALL, key=self.derived_key(name), system=system)
+        if started.system not in (None, system):
+            raise self._insist_on(OperationChanged(f"The call {name!r} was sent to the system {started.system!r}."))
+        # A reversal begins with its first step, even if that call was sent before.
+        return replace(started, compensating=started.compensating or self._compensating)
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
         """Run ``fn`` in the last transaction, and seal the key with its result.
@@ -189,7 +207,7 @@ class Op:
         _check_headers(headers)
         _require_function(fn, "op.finish")
 
-        def respond() -> RecordedResponse:
+        def respond(fn: Callable[[], Any]) -> RecordedResponse:
             # In an Answer, because reports of errors would show the result in a variable of its own.
             answer = Answer(status, as_stored(self._claim.run_in_phase(fn), "the result of finish", in_order=False))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
@@ -198,15 +216,12 @@ class Op:
 
         pack = partial(pack_response, policy=self._claim.policy, definition=self._definition)
         with self._trace("finish", "finish"):
-            sent = self._claim.commit_response(respond, pack)
+            sent = self._claim.commit_response(partial(respond, fn), pack)
         return Answer(status, read_body(sent.body or b""))
 
     def _begin(self, name: str, kind: StepKind) -> Step | None:
         """Return what is recorded of a step. :raises OperationChanged: the record does not fit the code."""
-        if not 0 < len(name) <= _LONGEST_NAME or not name.isprintable():
-            raise MisusedOperation(
-                f"The name of a step must have 1 to {_LONGEST_NAME} printable characters, not {name!r}."
-            )
+        _check_name(name, "step")
         if name in self._done:
             raise self._insist_on(
                 OperationChanged(f"The step {name!r} was reached twice; in a loop, give each turn a name of its own.")
@@ -245,6 +260,8 @@ class Op:
             # A reversal repeats only its own steps, not those that it reverses.
             others = [step for step in others if step.compensating]
         if missed := [step.name for step in others if step.name not in self._begun]:
+            if unknown := sorted(self._progress.patches - self._patches.keys()):
+                raise self._insist_on(UnknownCode(f"this code does not know the patch {', '.join(unknown)}"))
             where = f"by {self._progress.operation} before {what}"
             raise self._insist_on(OperationChanged(f"Recorded, and not reached any more {where}: {', '.join(missed)}."))
         if not all(step.done for step in others):
@@ -253,25 +270,28 @@ class Op:
     def _refuse_late_reversal(self, now: float) -> None:
         """:raises NeedsReview: the other system may have forgotten a call. It would find nothing to reverse."""
         # A reversal ends the whole operation, so it must also reverse the calls that have an answer.
-        oldest = next((step for step in self._progress.steps if step.kind is StepKind.CALL and not step.declined), None)
-        if oldest is not None and overdue(self._definition, oldest, now=now):
-            refusal = NeedsReview(
-                f"the call {oldest.name!r} is too old to be reversed: the other system may have forgotten it "
-                f"(downstream_retention={self._definition.downstream_retention})"
-            )
-            raise self._insist_on(refusal)
+        for call in self._progress.steps:
+            options = self._definition.options_of(call)
+            if call.kind is StepKind.CALL and not call.declined and overdue(options, call, now=now):
+                refusal = NeedsReview(
+                    f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
+                    f"(downstream_retention={options.retention})"
+                )
+                raise self._insist_on(refusal)
 
-    def _insist_on(self, refusal: NeedsReview) -> NeedsReview:
+    def _insist_on(self, refusal: LoggableError) -> LoggableError:
         """Return ``refusal``, which each new step raises again: the operation may catch it and go on."""
         self._refusal = refusal
         return refusal
 
-    def _record(self, step: Step) -> None:
-        self._progress = self._claim.record(self._progress.with_step(step))
-
 
 _LONGEST_NAME = 255  # the length of the column
 _HEADER_VALUE = re.compile(r"[^\r\n\0\ud800-\udfff]*")
+
+
+def _check_name(name: str, of: str) -> None:
+    if not 0 < len(name) <= _LONGEST_NAME or not name.isprintable():
+        raise MisusedOperation(f"The name of a {of} must have 1 to {_LONGEST_NAME} printable characters, not {name!r}.")
 
 
 def _require_function(fn: object, what: str) -> None:
@@ -294,14 +314,3 @@ def _check_headers(headers: object) -> None:
             raise MisusedOperation(f"op.finish(headers=...): {name!r} or its value cannot be sent.")
         if not may_be_replayed(name):
             raise MisusedOperation(f"op.finish(headers=...): {name!r} belongs to one response and cannot be replayed.")
-
-
-def _refuse_transactions(name: str) -> None:
-    for connection in connections.all(initialized_only=True):
-        by_hand = connection.connection is not None and commits_by_hand(connection)
-        if by_hand or (connection.in_atomic_block and not within_test_case(connection)):
-            raise CallInTransaction(
-                f"op.call({name!r}) inside a transaction on {connection.alias!r}: the transaction would keep locks "
-                "while the other system works, and could roll back the record of the call. Move the call out of the "
-                "atomic() block."
-            )

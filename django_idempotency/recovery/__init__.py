@@ -1,1 +1,5 @@
 """What becomes of a claim whose worker is gone: a sweeper finds out, or a person decides."""
+
+from .outside_answers import answer_call
+
+__all__ = ["answer_call"]

@@ -1,4 +1,4 @@
-"""Carry out what a person decided about a claim: release it, record its answer, or sweep it now.
+"""Carry out what a person decided about a claim: release it, answer it or its call, or sweep it now.
 
 The decision holds only for the claim as that person saw it. If its owner, a sweeper or somebody else has touched it
 since, or a lease is live, the decision is refused. The note of who decided, and why, commits in the same transaction.
@@ -17,6 +17,7 @@ from django.db import connections, transaction
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.documents import as_document
+from ..core.operations import Happened
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
 from ..internals.asgiref import shield_coroutines
@@ -24,6 +25,7 @@ from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
 from ..storage.transactions import mark_beginning, require_commit
+from .outside_answers import record_answer
 from .sweeping import SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
 
 logger = logging.getLogger("django_idempotency")
@@ -117,6 +119,25 @@ def sweep_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]) 
     logger.warning("%s is swept on behalf of a person.", seen.id)
     shield_coroutines()
     # After the transaction, because the sweep may ask other systems.
+    return sweep_claim(store, record)
+
+
+def answer_by_person(
+    alias: str, seen: ClaimVersion, note: Callable[[], object], derived_key: str, outcome: Happened
+) -> SweptClaim:
+    """Record the outcome of the open call, as ``answer_call`` does, and continue the operation.
+
+    :param note: records who decided, and why, in the transaction of the answer.
+    :raises Refused: nothing was recorded.
+    """
+    load_operations()
+    store = store_for(alias)
+    with _deciding(store, seen, note):
+        record = record_answer(store, _take_over(store, seen), derived_key, outcome)
+        if record is None:
+            raise _NotAsSeen
+    logger.warning("%s: a person has answered its call.", seen.id)
+    shield_coroutines()
     return sweep_claim(store, record)
 
 

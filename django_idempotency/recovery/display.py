@@ -14,7 +14,7 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
-from ..core.progress import StepKind, has_answered
+from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.scope import endpoint_of
 from ..core.states import State
 from ..models import IdempotencyKey
@@ -47,6 +47,8 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
             continue
         if step.get("declined"):
             outcome = pgettext("idempotency", "declined")
+        elif was_never_executed(step):
+            outcome = _("not executed yet")
         else:
             outcome = pgettext("idempotency", "answered") if has_answered(step) else _("no answer")
         parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import product
 from typing import Any
 from uuid import UUID
@@ -27,7 +28,7 @@ from ..core.states import State
 from ..models import IdempotencyKey
 from ..retention import chunks
 from ..scopes import name_user
-from ..storage.ages import with_ages
+from ..storage.ages import find_by_derived_key, with_ages
 from ..storage.errors import sqlstate
 from ..storage.transactions import time_limit
 
@@ -39,7 +40,7 @@ _CANCELLED = "57014"
 class Search:
     """A search for the records that meet all that is given.
 
-    :param keys: the spellings of one key or id.
+    :param keys: the spellings of one key, of an id, or of the derived key of a call in flight.
     :param callers: the principals that one customer may be.
     :param endpoints: where the callers may have sent the key. A record there saves reading all the others.
     :param deadline: when to give up, by ``time.monotonic()``.
@@ -61,6 +62,8 @@ class Search:
         records = IdempotencyKey.objects.using(self.alias)
         if by_id := self._read(records.filter(pk__in=self._typed_ids())):
             return by_id
+        if by_call := self._read(records.filter(pk__in=self._ids_with_call)):
+            return by_call
         expected = possible_ids(self.callers, self.endpoints, self.keys)
         if self.scope is not None:
             expected += [record_id(self.scope, key) for key in self.keys]
@@ -74,7 +77,9 @@ class Search:
         """
         found = self.find_at_once()
         is_owner_known = self.scope is not None or (self.callers and found)
-        if (self.keys and is_owner_known) or any(record.pk in self._typed_ids() for record in found):
+        if (self.keys and is_owner_known) or any(
+            record.pk in self._typed_ids() or record.pk in self._ids_with_call for record in found
+        ):
             return found
         for chunk in track(chunks.split(connections[self.alias])):
             sealed = self._read_in_time(self._with_key(chunk))
@@ -86,6 +91,10 @@ class Search:
 
     def _typed_ids(self) -> set[UUID]:
         return set(filter(None, map(as_id, self.keys)))
+
+    @cached_property
+    def _ids_with_call(self) -> set[UUID]:
+        return {found for key in self._typed_ids() for found in find_by_derived_key(self.alias, key)}
 
     def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
         return records.filter(key__in=self.keys) if self.keys else records

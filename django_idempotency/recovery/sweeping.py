@@ -3,15 +3,14 @@
 Each claim is taken over under an owner token of the sweeper's own. That conditional write makes sure that no two
 sweepers resolve the same claim.
 
-The ``resolver`` of an operation asks the other system, outside any transaction (``operations.declare``).
+The ``resolver`` of an operation asks the other system, outside any transaction (``operations.resolving``).
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 from enum import Enum
 from functools import cache, partial
 from math import inf
@@ -24,23 +23,20 @@ from django.utils.module_loading import autodiscover_modules
 
 from ..claims.blocks import refuse_outer_block
 from ..claims.claim import current_claim
-from ..claims.hold_reasons import MisusedOperation, describe
+from ..claims.hold_reasons import NotKnownYet, UnexecutedCall, describe
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..conf import current
-from ..core.documents import NotStorable
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
-from ..core.operations import Definition, DidNotHappen, Happened, Unknown, registry, time_until_overdue
+from ..core.open_calls import time_until_overdue
+from ..core.operations import Definition, UnknownCode, registry
 from ..core.policy import IdempotencyPolicy
-from ..core.progress import Progress
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
-from ..core.states import ClaimRow, IdempotencyMode, Record
-from ..core.values import as_stored
+from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..monitoring import history
-from ..operations.answers import ResultNotStorable
 from ..operations.run import run
 from ..operations.terms import restore_terms
 from ..signals import report
@@ -62,6 +58,9 @@ _LONGEST_PAUSE = 3600.0
 
 _A_DAY, _AN_HOUR = 30, 8
 """So many sweeps of one claim take about that long, with the pauses between them."""
+
+_MOST_SWEEPS: dict[type, float] = {NotKnownYet: inf, UnknownCode: _AN_HOUR}
+"""After so many sweeps, a failure that repeats itself needs review. For other failures, it is a day."""
 
 
 class SweepOutcome(str, Enum):
@@ -85,18 +84,8 @@ class SweptClaim:
     outcome: SweepOutcome
     reason: str = ""
     """Why the claim is postponed or needs review."""
-
-
-class _NotKnownYet(LoggableError):
-    """The other system cannot tell yet. ``downstream_retention`` limits for how long it is asked."""
-
-    most_sweeps = inf
-
-
-class _UnknownOperation(LoggableError):
-    """A deployment may be under way. If this lasts for longer, nobody knows the operation any more."""
-
-    most_sweeps = _AN_HOUR
+    error: Exception | None = field(default=None, compare=False, repr=False)
+    response: RecordedResponse | None = field(default=None, compare=False, repr=False)
 
 
 def find_stale(alias: str, *, limit: int) -> list[Record]:
@@ -183,18 +172,20 @@ def _record_history(alias: str) -> None:
 def sweep_claim(store: Store, record: Record) -> SweptClaim:
     """Find out what became of a claim that this process has taken over."""
     claim, definition = build_claim(store, record), definition_of(record)
-    reason = ""
+    reason, failure = "", None
     try:
         _expect_to_be_killed(store, claim, record, definition)
         outcome = _resolve(claim, record, definition)
     except Exception as error:
+        failure = error
         if claim.sealed is None:
             outcome, reason = _hold(claim, record, definition, error), describe(error)
         else:
             logger.exception("%s is finished; what its operation did afterwards failed.", record.id)
             outcome = SweepOutcome.FINISHED
     report_record(RequestOutcome(f"swept_{outcome.value}"), store, record)
-    return SweptClaim(record.id, record.progress.operation if record.progress else None, outcome, reason)
+    operation = record.progress.operation if record.progress else None
+    return SweptClaim(record.id, operation, outcome, reason, failure, claim.sealed)
 
 
 def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record, definition: Definition | None) -> None:
@@ -224,14 +215,18 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
         return SweepOutcome.POSTPONED
     error = claim.review_if_cut_off(error, record.attempts) or error
     unexpected = None if isinstance(error, LoggableError | OutcomeUnknown) else error
+    if isinstance(claim.doubt, UnexecutedCall) and not isinstance(error, NeedsReview):
+        claim.back_off(claim.doubt)
+        return SweepOutcome.POSTPONED
+    # Attempts that were not executed follow each other quickly, and say nothing about how long this failure lasts.
+    sweeps = max(1, record.sweeps - (record.progress.not_executed if record.progress else 0))
     # Somebody has to hear of a failure that lasts. Earlier sweeps may have ended in an Unknown, which is none.
-    most_sweeps: float = getattr(error, "most_sweeps", _A_DAY)
-    lasts = record.held_reason == describe(error) and record.sweeps >= most_sweeps
+    lasts = record.held_reason == describe(error) and sweeps >= _MOST_SWEEPS.get(type(error), _A_DAY)
     if isinstance(error, NeedsReview) or lasts or (time_left := _find_time_left(claim, definition)) <= 0:
         logger.error("%s needs review.", record.id)
         claim.hold(describe(error), sweep_after=None, cause=unexpected)
         return SweepOutcome.NEEDS_REVIEW
-    claim.hold(describe(error), sweep_after=min(_pause_after(record.sweeps), time_left), cause=unexpected)
+    claim.hold(describe(error), sweep_after=min(_pause_after(sweeps), time_left), cause=unexpected)
     return SweepOutcome.POSTPONED
 
 
@@ -242,13 +237,13 @@ def _pause_after(sweeps: int) -> float:
 def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
     """Return the seconds until the call without an answer is overdue. A person needs the time after that."""
     open_call = claim.progress.open_call if claim.progress else None
-    if definition is None or open_call is None:
+    if definition is None or open_call is None or open_call.system not in definition.systems:
         return inf
     try:
         now = repeat_if_broken(connections[claim.store.alias], claim.store.now)
     except DatabaseFailure:
         return inf
-    return time_until_overdue(definition, open_call, now=now)
+    return time_until_overdue(definition.options_of(open_call), open_call, now=now)
 
 
 def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) -> SweepOutcome:
@@ -259,63 +254,24 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
             raise LeaseLost
         return SweepOutcome.RELEASED
     if definition is None:
-        raise _UnknownOperation(
+        raise UnknownCode(
             f"no operation {record.progress.operation!r} is declared in this process; "
             "put it into a module named 'operations' of an installed app, which every sweeper imports"
         )
     if "body_codec" in record.progress.terms and claim.policy.body_codec is None:
-        raise _UnknownOperation(
+        raise UnknownCode(
             f"the body_codec of {endpoint_of(record.scope)} is not found in ROOT_URLCONF; set it on the operation"
         )
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
     claim.guard_connections()
     try:
         claim.start_renewal()
-        run(claim, definition, compensating=_settle_open_call(claim, record, definition, record.progress))
+        run(claim, definition, is_retry=False)
     finally:
         claim.stop_renewal()
         claim.patches.remove(has_failed=claim.sealed is None)
         current_claim.reset(outer)
     return SweepOutcome.FINISHED
-
-
-def _settle_open_call(claim: PhasedClaim, record: Record, definition: Definition, progress: Progress) -> bool:
-    """Find out what became of the call that has no answer, if there is one, as the operation declares.
-
-    :returns: ``True`` if the effect must be reversed, ``False`` if the operation can go on.
-    """
-    open_call = progress.open_call
-    if open_call is None or progress.compensating or progress.lost_phases:
-        return False
-    if definition.needs_person:
-        raise NeedsReview(f"the call {open_call.name!r} was sent to a system that takes no keys and cannot be asked")
-    if definition.resolver is None:
-        # Without a reversal, the call is sent again. Its derived key makes it take effect once.
-        return definition.void is not None
-    logger.info("%s: the resolver of %r is asked.", record.id, definition.name)
-    # A copy: what the resolver changes in it must not be recorded.
-    resolution: object = definition.resolver(deepcopy(record))
-    repeat_if_broken(connections[claim.store.alias], claim.store.now)  # The operation would not connect anew.
-    hit_failpoint("after_looked_up", open_call.name)
-    if isinstance(resolution, Unknown):
-        raise _NotKnownYet(resolution.reason)
-    if isinstance(resolution, DidNotHappen):
-        # No proof: the old owner may have been suspended just before it sent the call.
-        if definition.void is None and not definition.downstream_takes_keys:
-            # op.call would refuse it too, but the operation may catch that error.
-            raise NeedsReview(f"the call {open_call.name!r} may not be sent again: the other system takes no keys")
-        # The call is reversed, or sent again. Its derived key makes it take effect once, whichever request comes first.
-        return definition.void is not None
-    if not isinstance(resolution, Happened):
-        raise MisusedOperation(f"The resolver of {definition.name!r} must return Happened, DidNotHappen or Unknown.")
-    try:
-        result = as_stored(resolution.result, f"the resolver's result for {open_call.name!r}")
-    except NotStorable as error:
-        raise ResultNotStorable(str(error)) from error
-    found = progress.with_step(replace(open_call, done=True, declined=resolution.declined, result=result))
-    claim.begin_operation(definition)
-    claim.record(found)
-    return False
 
 
 def definition_of(record: Record) -> Definition | None:
@@ -369,5 +325,5 @@ def build_claim(store: Store, record: Record) -> PhasedClaim:
         max_wait=policy.max_wait.total_seconds(),
     )
     claim = PhasedClaim(store, row, policy, RequestTransactions())
-    claim.progress = record.progress
+    claim.taken_over, claim.progress = record, record.progress
     return claim

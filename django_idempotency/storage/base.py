@@ -170,6 +170,10 @@ class Store(Protocol):
         """Own a claim whose lease has expired, if it has not changed since a person saw it."""
         ...
 
+    def hand_over(self, id: UUID, owner_token: UUID, new_token: UUID) -> bool:
+        """Give a claim another owner token, even while its lease runs. If this fails, roll back the open block."""
+        ...
+
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         """Free the key of a claim whose lease has expired, if it has not changed since a person saw it.
 

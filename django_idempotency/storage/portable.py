@@ -226,6 +226,9 @@ class PortableStore:
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         return self.find(seen.id) if self._take(self._as_seen(seen), owner_token, lease) else None
 
+    def hand_over(self, id: UUID, owner_token: UUID, new_token: UUID) -> bool:
+        return self._owned(id, owner_token).update(owner_token=new_token) == 1
+
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         nothing_happened = Q(steps__isnull=True) & ~Q(mode=IdempotencyMode.ATOMIC.value)
         return self._delete(self._as_seen(seen).filter(Q() if whatever_happened else nothing_happened))

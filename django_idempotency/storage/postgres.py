@@ -40,6 +40,7 @@ from .standbys import PRIMARY, primaries
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
+_HAND_OVER = "UPDATE idempotency_key_in_flight SET owner_token = %s WHERE id = %s AND owner_token = %s"
 _ADVANCE = "SELECT idempotency_advance_v1(%s, %s, %s, %s::jsonb, %s::jsonb, %s, %s, %s, %s, %s)"
 _HOLD = """
 UPDATE idempotency_key_in_flight SET
@@ -277,6 +278,9 @@ class PostgresStore:
         arguments = (owner_token, lease, seen.id, seen.owner_token, seen.lease_expires_at)
         with connections[self.alias].cursor() as cursor:
             return _first(cursor) if _executed(cursor, _TAKE_SEEN, arguments) else None
+
+    def hand_over(self, id: UUID, owner_token: UUID, new_token: UUID) -> bool:
+        return self._changed(_HAND_OVER, (new_token, id, owner_token)) == 1
 
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         arguments = (seen.id, seen.owner_token, seen.lease_expires_at, whatever_happened)

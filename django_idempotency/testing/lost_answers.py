@@ -1,9 +1,10 @@
-"""Lose the first answer to each call of an operation, and watch what the other system does with the second send."""
+"""Lose the first answer to each call of an operation, watch the second send, and check the resolver."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -12,18 +13,24 @@ from unittest.mock import patch
 from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
-from ..core.operations import registry
+from ..core.operations import DidNotHappen, Happened, Resolver, Unknown, registry
 from ..core.values import as_stored
 from ..operations import Declined, Op
+from ..operations.resolving import ask_resolver
 
 
 class AnswerLost(Exception):
     """The other system has acted, and the operation does not learn of it."""
 
 
+def deciding(*, reverse: bool) -> AbstractContextManager[object]:
+    """In this block, a call without an answer is reversed or sent again, without asking its resolver."""
+    return patch("django_idempotency.operations.run.settle_open_call", return_value=reverse)
+
+
 @dataclass(frozen=True)
 class _Send:
-    answer: object
+    answer: Happened
     has_effect: bool
     is_counted: bool
     """By ``effects`` or by ``outside``. The latter may count requests, and not what they do."""
@@ -39,6 +46,14 @@ class LostAnswers:
         """The calls that took effect twice."""
         self.doubts: dict[str, str] = {}
         """The calls of which that is unknown, and why."""
+        self.resolved: list[str] = []
+        """The calls whose result has come from their resolver."""
+        self.wrong_resolvers: dict[str, str] = {}
+        self.reversible: list[str] = []
+        self.error: Exception | None = None
+        """The last error of a call or a resolver. The client has only got 503."""
+        self.has_earlier_runs = False
+        """Whether the other system knows the request already, under another key."""
 
     @property
     def were_made(self) -> bool:
@@ -51,33 +66,72 @@ class LostAnswers:
         lost: list[str] = []
         call = Op.call
 
-        def watched(op: Op, name: str, fn: Callable[[str], Any]) -> Any:
-            return call(op, name, partial(self._send, name, fn, lost))
+        def watched(op: Op, name: str, fn: Callable[[str], Any], **options: Any) -> Any:
+            return call(op, name, partial(self._attempt, name, fn, lost), **options)
 
-        with patch.object(Op, "call", watched):
+        # A retry would ask the resolver, and never make the second send that is watched here.
+        with patch.object(Op, "call", watched), deciding(reverse=False):
             yield lost
 
-    def _send(self, name: str, fn: Callable[[str], Any], lost: list[str], key: str) -> Any:
+    def _attempt(self, name: str, fn: Callable[[str], Any], lost: list[str], key: str) -> Any:
         claim: Any = find_current_claim()
-        if not registry[claim.progress.operation].downstream_takes_keys:
+        definition, call = registry[claim.progress.operation], claim.progress.step(name)
+        resolver, is_first = definition.resolver_of(call), name not in self._sends
+        if definition.void is not None and name not in self.reversible:
+            self.reversible.append(name)
+        if resolver is not None and is_first:
+            self._check_resolver(resolver, name, sent=None)
+        sent = self._send(name, fn, key)
+        if definition.options_of(call).takes_keys:
+            self._sends[name].append(sent)
+            if is_first:
+                lost.append(name)
+                raise AnswerLost
+            self._judge(name, self._sends[name][0], sent)
+        elif resolver is None and definition.void is None:
             self.doubts[name] = "the other system takes no keys, so a resolver or a person would have to decide"
-            return fn(key)
-        effects, outside, refusal = self._effects(), self._outside(), None
+        # The operation goes on with the result of the resolver, which shows whether that has the right form.
+        answer = (self._check_resolver(resolver, name, sent.answer) if resolver else None) or sent.answer
+        if answer.declined:
+            raise Declined(answer.result)
+        return answer.result
+
+    def _send(self, name: str, fn: Callable[[str], Any], key: str) -> _Send:
+        effects, outside = self._effects(), self._outside()
         try:
-            answer = awaited(fn(key))
-        except Declined as declined:
-            answer, refusal = declined.result, declined
+            try:
+                result, is_declined = awaited(fn(key)), False
+            except Declined as declined:
+                result, is_declined = declined.result, True
+            answer = Happened(as_stored(result, f"the result of the call {name!r}"), is_declined)
+        except Exception as error:
+            self.error = error
+            raise
         has_effect = self._effects() > effects
-        stored = as_stored(answer, f"the result of the call {name!r}")
-        sends = self._sends[name]
-        sends.append(_Send(stored, has_effect, has_effect or self._outside() > outside))
-        if len(sends) == 1:
-            lost.append(name)
-            raise AnswerLost
-        self._judge(name, sends[0], sends[-1])
-        if refusal is not None:
-            raise refusal
-        return answer
+        return _Send(answer, has_effect, has_effect or self._outside() > outside)
+
+    def _check_resolver(self, resolver: Resolver, name: str, sent: Happened | None) -> Happened | None:
+        """Ask the resolver, before the call is sent or with its true answer. Return what it has found."""
+        claim: Any = find_current_claim()
+        try:
+            found = ask_resolver(resolver, claim.store.find(claim.row.id))
+        except Exception as error:  # noqa: BLE001 - it fails the check
+            self.error, self.wrong_resolvers[name] = error, f"has raised {error!r}"
+            return None
+        if sent is None:
+            if isinstance(found, Happened) and not self.has_earlier_runs:
+                self.wrong_resolvers[name] = "has returned Happened before the call was sent"
+        elif isinstance(found, Unknown):
+            self.doubts[name] = f"its resolver could not tell: {found.reason}"
+        elif isinstance(found, DidNotHappen):
+            if not sent.declined:
+                self.wrong_resolvers[name] = "has returned DidNotHappen after the call had succeeded"
+        elif found.declined != sent.declined:
+            self.wrong_resolvers[name] = f"has returned declined={found.declined}, unlike the call"
+        else:
+            self.resolved.append(name)
+            return found
+        return None
 
     def _judge(self, name: str, first: _Send, again: _Send) -> None:
         if first.is_counted and not again.is_counted:

@@ -3,29 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 from django.db import connections, transaction
 
-from ..conf import current
 from ..core.contexts import contextmanager
 from ..internals.django.testing import atomic_of_test_case
+from .operations import usable_databases
 
 
 @contextmanager
 def losing_commits() -> Iterator[None]:
     """Undo what this block writes to the databases of keys. The serial ids that it takes are not given out again."""
     with ExitStack() as stack:
-        for alias in current().DATABASES:
-            with suppress(AssertionError):  # Django forbids this test to use the database.
-                stack.enter_context(_rolled_back(alias))
+        for alias in usable_databases():
+            stack.enter_context(_rolled_back(alias))
         yield
 
 
 @contextmanager
 def _rolled_back(alias: str) -> Iterator[None]:
     connection, serials = connections[alias], []
-    connection.cursor().close()  # Fails early if the database is forbidden.
     with atomic_of_test_case(alias):
         yield
         if connection.vendor == "sqlite":  # Only SQLite rolls its counters back.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,13 +21,14 @@ from .. import failpoints
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.policy import UNSAFE_METHODS
-from ..core.states import State
 from ..http.responses import REPLAYED
-from ..models import IdempotencyKey
 from ..signals import counted
+from ..storage.ages import claims_in_flight
 from .lost_answers import LostAnswers
 from .lost_commits import losing_commits
+from .operations import usable_databases
 from .sending import Request, client_of, encode, make_stranger, send_in_threads, send_in_workers, why_one_connection
+from .voids import try_void
 
 
 class NotTriedWarning(UserWarning):
@@ -112,6 +113,7 @@ class RetrySafety:
         elif other_data != data:
             trial.try_other_body(replace(request, body=encode(other_data, format)[0]))
         trial.try_other_callers(user, stranger, other_headers and {**key, **other_headers})
+        trial.try_voids()
         left_out = {
             "another caller, if the headers name the caller: pass other_headers": headers and other_headers is None,
             "calls of other systems, and tasks: pass outside": outside is None,
@@ -147,7 +149,7 @@ class _Trial:
         """Run the request twice on databases that forget it, and compare what it sends."""
         __tracebackhide__ = True
         # Other systems remember these runs, and the later attempts must be new to them.
-        request = replace(self.request, headers={**self.request.headers, current().HEADER: str(uuid4())})
+        request, self.calls.has_earlier_runs = self._with_new_key(), True
         runs = []
         for what in ("the request under a key of its own, whose commits are lost", "that request from scratch"):
             with losing_commits():
@@ -193,6 +195,24 @@ class _Trial:
                 "The view sends mails or calls another system. Its first attempt was rolled back, and it did so again.",
                 "Do it in transaction.on_commit, or in an operation, which records its calls.",
             )
+
+    def try_voids(self) -> None:
+        __tracebackhide__ = True
+        for name in self.calls.reversible:
+            try:
+                has_run = try_void(partial(self._with_new_key().send, self.client), name)
+            except Exception as error:  # noqa: BLE001 - the cause of the failure
+                self.calls.error = error
+                self._fail(f"After the call {name!r} has lost its answer, the void fails: {error!r}", _MEND_VOID)
+            if has_run:
+                self.report.tried.append(f"the request under a new key, whose call {name!r} is reversed by the void")
+            else:
+                self.obstacles.append(
+                    f"the void for the call {name!r}: a second request did not get that far. Use recover_operations()"
+                )
+
+    def _with_new_key(self) -> Request:
+        return replace(self.request, headers={**self.request.headers, current().HEADER: str(uuid4())})
 
     def try_other_body(self, request: Request) -> None:
         __tracebackhide__ = True
@@ -247,6 +267,10 @@ class _Trial:
             _let_leases_expire()
             if self.calls.doubled:
                 self._fail(f"The call {self.calls.doubled[0]!r} was sent again, and taken for a new one.", _SEND_KEY)
+            for name, fault in self.calls.wrong_resolvers.items():
+                self._fail(f"The resolver of the call {name!r} {fault}.", _MEND_RESOLVER)
+            while self.calls.resolved:
+                self.report.tried.append(f"the call {self.calls.resolved.pop(0)!r} has got the result of its resolver")
             if not lost:
                 return
 
@@ -290,7 +314,8 @@ class _Trial:
             self._fail(f"One request has {effects} effects.", advice)
         if last.status_code >= 400:
             advice = _PROTECT if effects else _CORRECT + _CLEAN_UP * self.kill
-            self._fail(f"No retry succeeds: {_explain(last)}", advice)
+            cause = repr(self.calls.error) if self.calls.error else _explain(last)
+            self._fail(f"No retry succeeds: {cause}", advice)
         if effects < 1:
             self._fail("The request succeeds, and effects() is as before.", _COUNT)
         if len({each.getvalue() for each in responses if each.status_code < 400}) > 1:
@@ -308,7 +333,8 @@ class _Trial:
 
     def _fail(self, fault: str, advice: str) -> NoReturn:
         __tracebackhide__ = True
-        raise AssertionError(f"{self.report.endpoint} is not safe to retry. {fault}\n{self.report}\n{advice}")
+        message = f"{self.report.endpoint} is not safe to retry. {fault}\n{self.report}\n{advice}"
+        raise AssertionError(message) from self.calls.error
 
 
 _PROTECT = "Protect the view: add IdempotencyMixin, idempotent or idempotent_view."
@@ -320,6 +346,10 @@ _SEND_KEY = (
     "Send the key that op.call passes to its function. If you do, let your fake of the other system answer a known key "
     "as it did before, and let outside count what it has done."
 )
+_MEND_RESOLVER = (
+    "Let it look for record.progress.open_call.key, and let your fake of the other system answer that look-up too."
+)
+_MEND_VOID = "A void gets the parameters of its operation, must handle each op.open_call, and returns op.finish(...)."
 _DERIVE = (
     "The other system would refuse it, or act twice. Send the key that op.call passes, and a reference from "
     "op.derived_key(): no serial id, random value or time. Let sent() return every call, repeated ones too."
@@ -375,10 +405,8 @@ def _collect_lookups() -> Iterator[list[UUID]]:
 
 def _let_leases_expire() -> None:
     """Let the next attempt take over an operation that has begun, without waiting for its lease."""
-    for alias in current().DATABASES:
-        in_flight = IdempotencyKey.objects.using(alias).filter(state=State.IN_FLIGHT.value)
-        with suppress(AssertionError):  # Django forbids this test to use the database.
-            in_flight.update(lease_expires_at=F("lease_expires_at") - timedelta(days=1))
+    for alias in usable_databases():
+        claims_in_flight(alias).update(lease_expires_at=F("lease_expires_at") - timedelta(days=1))
 
 
 def _summarize(response: Any) -> str:

@@ -17,7 +17,7 @@ from django_idempotency.recovery.sweeping import find_stale
 
 from ..payments.models import CardPayment
 from .client import Request
-from .processor import Fault
+from .processor import Fault, Planned
 from .stage import Customer, Stage
 from .story import Scene
 
@@ -37,6 +37,7 @@ class CardScenes:
     def scenes(self) -> Iterator[Scene]:
         yield Scene("A payment by card, sent twice", "charged once", self.paid)
         yield Scene("The bank declines the card", "not charged", self.declined)
+        yield Scene("The bank takes the money, and keeps answering 500", "charged once", self.saved_error)
         yield Scene("A worker is killed when the bank has the money", "not known yet", self.worker_killed)
         yield Scene("The bank does not answer", "not known yet", self.timed_out)
         yield Scene("A job, the sweeper, asks the bank about these two", "each charged once", self.swept)
@@ -56,6 +57,17 @@ class CardScenes:
         self.stage.claim_replay(first, self.stage.post(self.stage.api, self.bob, payment))
         self._claim_status(payment, CardPayment.Status.DECLINED)
         self._claim_processor(payment, charges=0)
+
+    def saved_error(self) -> None:
+        payment = self.payment(self.bob, 20_00)
+        self.processor.plan(Planned(Fault.ERROR_AFTER_EFFECT, times=None))
+        held = self.stage.post(self.stage.fragile, self.bob, payment)
+        self.claim("503: nobody knows", (held.status, held.problem) == (503, "outcome-unknown"), held)
+        time.sleep(held.retry_after)
+        retry = self.stage.post(self.stage.fragile, self.bob, payment)
+        self.processor.clear()
+        self.claim("the retry looks the charge up, and books it", retry.status == 201, retry)
+        self._claim_paid_once(self.bob, payment)
 
     def worker_killed(self) -> None:
         payment = self.payment(self.alice, 25_00)

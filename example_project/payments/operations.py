@@ -24,10 +24,7 @@ def look_up(record: Record) -> Happened | DidNotHappen | Unknown:
     First by the key that it was sent under. Keys are forgotten after a day, and the reference is not: it is the number
     of our payment, so it stands for this request and no other one.
     """
-    assert record.progress is not None
-    assert record.progress.open_call is not None
     key, reserved = record.progress.open_call.key, record.progress.step("reserve")
-    assert reserved is not None
     charges = processor.look_up(key=key) or processor.look_up(reference=reserved.result)
     if not charges:
         return DidNotHappen()

@@ -104,7 +104,9 @@ class TestWho:
             assert offered(client, key) == may
             if "view" in permissions:
                 missing = client.get(page_of(key)).content.decode().count("Your account may not do this")
-                assert missing == len(SLUGS) - len(may), "a button that is missing says why"
+                assert missing == len(SLUGS) - len(may) + 2 * bool(key.steps and "resolve" not in may), (
+                    "a button that is missing says why"
+                )
             for slug in SLUGS:
                 assert client.get(page_of(key, slug)).status_code == (200 if slug in may else 403), slug
                 if slug not in may:

@@ -71,7 +71,8 @@ def payer():
 @pytest.fixture
 def impatient(monkeypatch):
     """The processor has less time to answer."""
-    changed = replace(card_payment.definition, call_timeout=PATIENCE)
+    options = replace(card_payment.definition.systems[None], timeout=PATIENCE)
+    changed = replace(card_payment.definition, systems={None: options})
     monkeypatch.setattr(card_payment, "definition", changed)
     monkeypatch.setitem(registry, changed.name, changed)
 
@@ -297,9 +298,7 @@ class TestPastWhatTheProcessorRemembers:
     @pytest.mark.full
     def test_what_is_found_is_recorded_all_the_same(self, payer, control, old):
         old(Fault.NO_ANSWER_AFTER_EFFECT)
-        assert payer.pay().status_code == 409
-        assert sweep() == ["finished"]
-        assert retried(payer).status_code == 201
+        assert payer.pay().status_code == 201
         assert charges(control, payer) == ["charge"]
 
 

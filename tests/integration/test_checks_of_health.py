@@ -249,7 +249,7 @@ def started(key, **ago):
 
 def test_a_call_that_will_be_forgotten(swept, outside):
     key = held()
-    remembered = takes_keys.definition.downstream_retention
+    remembered = takes_keys.definition.systems[None].retention
     started(key, seconds=remembered.total_seconds() * 0.7)
     assert faults().keys() == {"W053"}
     started(key, seconds=remembered.total_seconds() - 2 * 3600 - 60)

@@ -101,9 +101,9 @@ def stuck(workshop, shown):
     called = workshop.redeclare(
         shown,
         as_shown.function,
-        resolver=as_shown.resolver,
+        resolver=as_shown.systems[None].resolver,
         void=as_shown.void,
-        downstream_retention=as_shown.downstream_retention,
+        downstream_retention=as_shown.systems[None].retention,
     )
     with pytest.raises(OutcomeUnknown):
         workshop.run(called, account="a", amount=5)

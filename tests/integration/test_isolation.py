@@ -132,7 +132,7 @@ def test_nor_is_such_a_conflict_in_a_phase(lab, request_on):
         with transaction.atomic(theirs):
             for alias in (ours, theirs):
                 lab.do("INSERT INTO effect SELECT count(*) FROM effect", alias=alias)
-        claim.advance(Progress("pay", {}), stale_after=60, durable=True)
+        claim.record(Progress("pay", {}))
     claim.abandon()
 
 

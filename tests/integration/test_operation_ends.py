@@ -20,7 +20,7 @@ from django_idempotency.core.errors import (
     TransactionConflict,
 )
 from django_idempotency.core.states import Sealing, State
-from django_idempotency.operations import DidNotHappen, MisusedOperation, steps
+from django_idempotency.operations import DidNotHappen, MisusedOperation
 from django_idempotency.recovery.display import describe_steps
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage import store_for
@@ -315,7 +315,8 @@ def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, mo
             ask()
         return op.finish(ask)
 
-    monkeypatch.setattr(steps, "hit_failpoint", reach)
+    for module in ("claims.phased", "operations.calls"):
+        monkeypatch.setattr(f"django_idempotency.{module}.hit_failpoint", reach)
     called = workshop.declare(pay)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)

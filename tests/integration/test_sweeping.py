@@ -719,11 +719,6 @@ def test_a_reversal_that_has_begun_goes_on_whoever_comes(workshop, takes_keys):
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
     fails.clear()
-    if not takes_keys:
-        # A retry cannot know what a sweeper may still find out.
-        with pytest.raises(Held):
-            workshop.run(called, amount=5)
-        assert workshop.sweep_outcomes() == [SweepOutcome.FINISHED]
     assert workshop.run(called, amount=5).data == {"status": "voided", "amount": 5}
     assert [step for step, _ in workshop.sent] == ["authorise", "void"]
     assert workshop.effects == ["given back", "reserved"]

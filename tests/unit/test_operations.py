@@ -10,7 +10,8 @@ import pytest
 from django_idempotency import BodyCodec, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.claims.hold_reasons import UnansweredCall, UnfinishedOperation, describe
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.operations import may_send_again, overdue, registry
+from django_idempotency.core.open_calls import may_send_again, overdue
+from django_idempotency.core.operations import registry
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.core.progress import Step, StepKind
 from django_idempotency.operations import (
@@ -34,6 +35,10 @@ def declared(**how):
     return operation(how.pop("name", "tests.pay"), **how)(pay).definition
 
 
+def options(**how):
+    return declared(**how).systems[None]
+
+
 def ask(record):
     raise NotImplementedError
 
@@ -43,7 +48,7 @@ def ask(record):
 
 @each("how", [{"downstream_takes_keys": True}, {"resolver": ask}, {"void": ask}])
 def test_a_person_decides_only_where_the_operation_names_no_other_way(how):
-    assert (declared().needs_person, declared(**how).needs_person) == (True, False)
+    assert (declared().needs_person(options()), declared(**how).needs_person(options(**how))) == (True, False)
 
 
 def call(started_at=1000.0):
@@ -52,21 +57,21 @@ def call(started_at=1000.0):
 
 @each(("age", "again"), [(0, True), (74.9, True), (75, False), (1000, False)])
 def test_a_call_is_sent_again_within_three_quarters_of_what_the_other_side_remembers(age, again):
-    keys = declared(downstream_takes_keys=True, downstream_retention=timedelta(seconds=100))
+    keys = options(downstream_takes_keys=True, downstream_retention=timedelta(seconds=100))
     assert may_send_again(keys, call(), now=1000 + age) is again
     assert overdue(keys, call(), now=1000 + age) is not again
 
 
 def test_a_call_is_not_sent_again_where_the_other_side_takes_no_keys():
-    assert may_send_again(declared(), call(), now=1000) is False
+    assert may_send_again(options(), call(), now=1000) is False
 
 
 def test_a_call_that_was_sent_while_the_clock_was_far_ahead_is_not_sent_again():
-    assert may_send_again(declared(downstream_takes_keys=True), call(30 * 86400), now=1000) is False
+    assert may_send_again(options(downstream_takes_keys=True), call(30 * 86400), now=1000) is False
 
 
 def test_a_call_of_which_nobody_knows_when_it_was_sent_is_not_sent_again():
-    assert may_send_again(declared(downstream_takes_keys=True), call(None), now=1000) is False
+    assert may_send_again(options(downstream_takes_keys=True), call(None), now=1000) is False
 
 
 # --- declaring ---
@@ -74,10 +79,10 @@ def test_a_call_of_which_nobody_knows_when_it_was_sent_is_not_sent_again():
 
 def test_what_is_not_said_has_a_default():
     definition = declared()
-    assert definition.call_timeout == timedelta(seconds=10)
+    assert options().timeout == timedelta(seconds=10)
     assert definition.stale_after == timedelta(seconds=20)
-    assert definition.downstream_retention == timedelta(hours=24)
-    assert definition.downstream_takes_keys is False
+    assert options().retention == timedelta(hours=24)
+    assert options().takes_keys is False
     assert definition.policy == IdempotencyPolicy(mode=IdempotencyMode.PHASED)
 
 

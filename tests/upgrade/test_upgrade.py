@@ -274,3 +274,11 @@ def test_an_operation_that_format_3_has_encrypted_is_finished(release, folder, m
             answer = new.ask("post", **case)
             assert (answer["status"], len(new.ask("effects_of", key="secret")["authorise"])) == (201, 1)
             assert old.ask("post", **case) == replay_of(answer)
+
+
+def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
+    call = {"function": "busy_bank", "intent": "busy"}
+    assert rolling.new.ask("call", **call) == {"refused": "outcome-unknown"}
+    rolling.new.ask("age_claims")
+    assert (rolling.old.ask("call", **call), runs(rolling.new, "busy")) == ({"refused": StoreUnavailable.slug}, 1)
+    assert "returned" in rolling.new.ask("call", **call)

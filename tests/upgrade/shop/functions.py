@@ -3,6 +3,7 @@
 from datetime import date
 from decimal import Decimal
 
+from django_idempotency import operations
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
 
@@ -48,3 +49,16 @@ def fails_once(intent, typed=None, is_old=False):
     # As text, the amount has the same fingerprint, and format 2 gets as far as the record.
     amount = "0.3" if is_old else Decimal("0.3")
     return _fails_once(intent=intent, typed=typed, parameter=amount if typed == "parameter" else LOOKALIKE).data
+
+
+def _refuse_once(intent):
+    note(intent, "run")
+    if len(of(intent)["run"]) == 1:
+        raise operations.NotExecuted  # Only today's code gets here.
+
+
+@once(key="{intent}")
+@operation("shop.busy_bank", downstream_takes_keys=True)
+def busy_bank(op, *, intent):
+    op.call("send", lambda _: _refuse_once(intent))
+    return op.finish(dict)

@@ -1,0 +1,108 @@
+"""What happens to a call that has no answer. A retry and a sweeper both follow these rules."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from math import inf
+
+from .operations import CallOptions, Definition
+from .progress import Step
+from .states import Record
+
+_SENDS_BEFORE_VOID = 3
+"""A client that is still waiting prefers its payment to a reversal, so its retries may send the call this often."""
+
+_RETRIES_BEFORE_SWEEP = 10
+"""An operation that has failed so often will hardly succeed a second later."""
+
+_LONGEST_BACKOFF = 60.0
+
+
+class NextStep(Enum):
+    SEND = auto()
+    REVERSE = auto()
+    WAIT = auto()
+    REVIEW = auto()
+
+
+def decide_next_step(definition: Definition, call: Step, *, now: float, is_retry: bool, is_pending: bool) -> NextStep:
+    """Decide about a call that may have been executed, after its resolver has found no answer.
+
+    That the other system does not know a call proves nothing: its sender may have been suspended just before sending.
+
+    :param is_pending: the resolver cannot tell yet, or has failed.
+    """
+    options = definition.options_of(call)
+    may_send, may_reverse = may_send_again(options, call, now=now), _may_reverse(definition, call)
+    if is_retry and may_send and (not may_reverse or call.sends - call.not_executed < _SENDS_BEFORE_VOID):
+        return NextStep.SEND
+    if is_pending:
+        return NextStep.REVIEW if overdue(options, call, now=now) else NextStep.WAIT
+    if may_reverse:
+        return NextStep.REVERSE
+    return NextStep.SEND if may_send else NextStep.REVIEW
+
+
+def _may_reverse(definition: Definition, call: Step) -> bool:
+    return definition.void is not None and not call.compensating
+
+
+def wait_before_retry(definition: Definition, call: Step, *, now: float) -> float:
+    """Return how many seconds after the end of the lease a retry may take over an operation with this open call.
+
+    It is infinite if the retry could do nothing.
+    """
+    if call.was_never_executed:
+        return 0.0
+    if decide_next_step(definition, call, now=now, is_retry=True, is_pending=False) is NextStep.SEND:
+        return 0.0
+    # Like a sweeper, it leaves the call time to arrive before it leads to a reversal or a review.
+    can_settle = definition.resolver_of(call) is not None or _may_reverse(definition, call)
+    return definition.stale_after.total_seconds() if can_settle else inf
+
+
+def wait_for_sweeper(definition: Definition, record: Record) -> float:
+    """Return how many seconds after the end of the lease retries must leave to a sweeper.
+
+    Each retry begins a new lease, so the claim would never become stale. But only a sweeper gets past a view that
+    refuses each retry before the operation, and only a sweeper asks a person to review one that fails each time.
+    """
+    retries = record.attempts - record.sweeps - (record.progress.not_executed if record.progress else 0)
+    if retries <= _RETRIES_BEFORE_SWEEP:
+        return 0.0
+    # The gap grows until a sweeper has used it, however seldom that one runs.
+    return definition.time_for_sweeper.total_seconds() * max(1, retries - _RETRIES_BEFORE_SWEEP - record.sweeps)
+
+
+def may_send_again(options: CallOptions, call: Step, *, now: float) -> bool:
+    """Return ``True`` if a call without an answer can be sent again and has no second effect, ``False`` otherwise.
+
+    :param now: the time by the same clock as ``call.started_at``.
+    """
+    return call.was_never_executed or (options.takes_keys and not overdue(options, call, now=now))
+
+
+def overdue(options: CallOptions, call: Step, *, now: float) -> bool:
+    """Return ``True`` if the other system may soon forget the key of the call, ``False`` otherwise."""
+    return time_until_overdue(options, call, now=now) <= 0
+
+
+def time_until_overdue(options: CallOptions, call: Step, *, now: float) -> float:
+    """Return the seconds until the call is overdue, or a negative number if it has been so for a while."""
+    return inf if call.was_never_executed else options.last_resend.total_seconds() - _age(call, now)
+
+
+def time_until_given_up(options: CallOptions, call: Step, *, now: float) -> float:
+    """Return the seconds until the call counts as declined. One that may have been executed never does."""
+    return options.give_up_after.total_seconds() - _age(call, now) if call.was_never_executed else inf
+
+
+def find_backoff(options: CallOptions, call: Step, *, now: float, at_least: float) -> float:
+    """Return the seconds until the next attempt at a call that was never executed."""
+    doubled = min(2.0 ** min(call.sends - 1, 10), _LONGEST_BACKOFF)
+    return max(1.0, min(max(doubled, at_least), time_until_given_up(options, call, now=now)))
+
+
+def _age(call: Step, now: float) -> float:
+    # A call from the future was sent while the clock was wrong, and nobody knows its age.
+    return inf if call.started_at is None else abs(now - call.started_at)

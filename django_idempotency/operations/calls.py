@@ -1,0 +1,85 @@
+"""One attempt at a call: record it, send it, and record which of its outcomes it had."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from django.db import connections
+
+from ..awaiting import awaited
+from ..claims.hold_reasons import UnansweredCall, UnexecutedCall
+from ..claims.phased import PhasedClaim
+from ..core.documents import NotStorable
+from ..core.errors import OutcomeUnknown
+from ..core.open_calls import find_backoff, time_until_given_up
+from ..core.operations import CallOptions
+from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
+from ..core.values import as_stored
+from ..failpoints import hit_failpoint
+from ..internals.django.db import within_test_case
+from ..storage.transactions import commits_by_hand
+from .answers import CallInTransaction, Declined, NotExecuted, ResultNotStorable
+
+
+def attempt_call(
+    claim: PhasedClaim, progress: Progress, call: Step, fn: Callable[[str], Any], *, options: CallOptions, now: float
+) -> Step:
+    """Return the call with its recorded answer.
+
+    :raises OutcomeUnknown: it has no answer yet.
+    """
+    if time_until_given_up(options, call, now=now) <= 0:
+        return claim.record_call(call.with_answer(call.result, declined=True), progress)
+
+    call = replace(call, result=None, sends=call.sends + 1, started_at=call.started_at or now)
+    hit_failpoint("before_call_started", call.name)
+    claim.announce_call(call, progress)  # An owner that has lost its lease fails here, and sends nothing.
+    hit_failpoint("before_call", call.name)
+    try:
+        outcome = call.with_answer(awaited(fn(str(call.key))), declined=False)
+    except Declined as declined:
+        outcome = call.with_answer(declined.result, declined=True)
+    except NotExecuted as error:
+        if call.sends - call.not_executed > 1:  # An earlier attempt is still in doubt, so nothing has changed.
+            return _leave_in_doubt(claim, call, error)
+        call = _record(claim, progress, call, replace(call, result=error.result, not_executed=call.sends))
+        if call.done:  # by an answer from outside
+            return call
+        backoff = find_backoff(options, call, now=now, at_least=error.retry_after)
+        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call.name, error, backoff))
+    except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
+        return _leave_in_doubt(claim, call, error)
+    return _record(claim, progress, call, outcome)
+
+
+def _leave_in_doubt(claim: PhasedClaim, call: Step, error: Exception) -> Step:
+    """:raises OutcomeUnknown: unless an answer has come from outside meanwhile."""
+    if answered := claim.accept_outside_answer(call):
+        return answered
+    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call.name, error))
+
+
+def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: Step) -> Step:
+    hit_failpoint("after_call", outcome.name)
+    try:
+        outcome = replace(outcome, result=as_stored(outcome.result, f"the result of the call {outcome.name!r}"))
+    except NotStorable as error:
+        refusal = claim.note_doubt(ResultNotStorable(str(error)))
+        claim.record(progress.with_step(replace(announced, result=RESULT_NOT_STORABLE)))
+        raise refusal from error
+    recorded = claim.record_call(outcome, progress)
+    hit_failpoint("after_call_stored", outcome.name)
+    return recorded
+
+
+def refuse_transactions(name: str) -> None:
+    for connection in connections.all(initialized_only=True):
+        by_hand = connection.connection is not None and commits_by_hand(connection)
+        if by_hand or (connection.in_atomic_block and not within_test_case(connection)):
+            raise CallInTransaction(
+                f"op.call({name!r}) inside a transaction on {connection.alias!r}: the transaction would keep locks "
+                "while the other system works, and could roll back the record of the call. Move the call out of the "
+                "atomic() block."
+            )

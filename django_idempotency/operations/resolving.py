@@ -1,0 +1,93 @@
+"""Before an operation is resumed, settle the call that has no answer. A retry and a sweeper both come here."""
+
+from __future__ import annotations
+
+import logging
+from copy import deepcopy
+from dataclasses import replace
+from typing import cast
+
+from django.db import connections
+
+from ..awaiting import awaited
+from ..claims.hold_reasons import MisusedOperation, NotKnownYet, describe
+from ..claims.phased import PhasedClaim
+from ..core.documents import NotStorable
+from ..core.errors import NeedsReview
+from ..core.open_calls import NextStep, decide_next_step
+from ..core.operations import Definition, DidNotHappen, Happened, RecordWithCall, Resolution, Resolver, Unknown
+from ..core.progress import Step
+from ..core.states import Record
+from ..core.values import as_stored
+from ..failpoints import hit_failpoint
+from ..storage.connecting import repeat_if_broken
+from .answers import ResultNotStorable, refuse_resend
+from .calls import refuse_transactions
+
+logger = logging.getLogger("django_idempotency")
+
+
+def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bool) -> bool:
+    """Ask the resolver about the open call, if there are both, and record its answer.
+
+    :returns: ``True`` if the effect must be reversed, ``False`` if the operation can go on.
+    :raises NotKnownYet: the resolver must be asked again later. Its own errors mean the same.
+    :raises NeedsReview: only a person can decide.
+    """
+    progress, record = claim.progress, claim.taken_over
+    if record is None or progress is None or (call := progress.awaited_call) is None or call.was_never_executed:
+        return False
+    options = definition.options_of(call)
+    if definition.needs_person(options):
+        raise NeedsReview(f"the call {call.name!r} was sent to a system that takes no keys and cannot be asked")
+    found = _look_up(definition, replace(record, progress=progress), call)
+    # The connection may have broken meanwhile. A request cannot go on with a new one, which lacks its tenant.
+    now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
+    if isinstance(found, Happened):
+        claim.record_call(_with_answer(call, found), progress)
+        return False
+
+    next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=found is not None)
+    if next_step is NextStep.WAIT and found is not None:
+        raise found
+    if next_step is NextStep.REVIEW:
+        raise (refuse_resend(call, options) if found is None else NeedsReview(describe(found))) from found
+    if not isinstance(found, NotKnownYet | None):
+        logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=found)
+    return next_step is NextStep.REVERSE
+
+
+def _look_up(definition: Definition, record: Record, call: Step) -> Happened | Exception | None:
+    """Return the answer, or why it is not known yet. Return None if nothing was found, or nobody can be asked."""
+    resolver = definition.resolver_of(call)
+    if resolver is None:
+        return None
+    refuse_transactions(call.name)
+    logger.info("%s: the resolver of %r is asked.", record.id, definition.name)
+    try:
+        resolution = ask_resolver(resolver, record)
+    except Exception as error:  # noqa: BLE001 - the caller raises or logs it
+        return error
+    hit_failpoint("after_looked_up", call.name)
+    if isinstance(resolution, Unknown):
+        return NotKnownYet(resolution.reason)
+    return None if isinstance(resolution, DidNotHappen) else resolution
+
+
+def ask_resolver(resolver: Resolver, record: Record) -> Resolution:
+    # A copy: what the resolver changes in it must not be recorded.
+    copy = cast("RecordWithCall", deepcopy(record))
+    resolution = awaited(resolver(copy))
+    if not isinstance(resolution, Happened | DidNotHappen | Unknown):
+        raise MisusedOperation(
+            f"The resolver of {copy.progress.operation!r} must return Happened, DidNotHappen or Unknown."
+        )
+    return resolution
+
+
+def _with_answer(call: Step, answer: Happened) -> Step:
+    try:
+        result = as_stored(answer.result, f"the resolver's result for {call.name!r}")
+    except NotStorable as error:
+        raise ResultNotStorable(str(error)) from error
+    return call.with_answer(result, declined=answer.declined)

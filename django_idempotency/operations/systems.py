@@ -1,0 +1,60 @@
+"""``System``: how the calls to one other system are recovered."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from types import EllipsisType
+from typing import Any
+
+from ..core.operations import CallOptions, Resolver
+from ..core.policy import PolicyError, boolean, duration, text
+
+check_duration = duration(minimum=timedelta(milliseconds=1))
+
+
+class System:
+    """Another system that operations call. An option that you leave out has the value that the operation declares.
+
+    List it in ``@operation(systems=[...])``, and pass it to ``op.call``.
+
+    :param name: identifies the system in records. Keep it listed while calls to it are in flight.
+    :param takes_keys: replaces ``downstream_takes_keys``.
+    :param resolver: replaces ``resolver``. Pass None if this system cannot be asked. Unlike the resolver of the
+        operation, it is also asked about the calls of a ``void``.
+    :param timeout: replaces ``call_timeout``.
+    :param retention: replaces ``downstream_retention``.
+    :param give_up_after: replaces ``give_up_after``.
+    :raises PolicyError: an argument is wrong.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        takes_keys: bool | EllipsisType = ...,
+        resolver: Resolver | EllipsisType | None = ...,
+        timeout: timedelta | EllipsisType = ...,
+        retention: timedelta | EllipsisType = ...,
+        give_up_after: timedelta | EllipsisType = ...,
+    ) -> None:
+        self.name = text("The name of a system", name)
+        given = (
+            ("takes_keys", takes_keys, boolean),
+            ("resolver", resolver, check_callable),
+            ("timeout", timeout, check_duration),
+            ("retention", retention, check_duration),
+            ("give_up_after", give_up_after, check_duration),
+        )
+        self._options: dict[str, Any] = {
+            option: check(option, value) for option, value, check in given if value is not ...
+        }
+
+    def complete(self, defaults: CallOptions) -> CallOptions:
+        return replace(defaults, **self._options)
+
+
+def check_callable(name: str, value: object) -> Any:
+    if value is not None and not callable(value):
+        raise PolicyError(f"{name} must be a callable, not {value!r}.")
+    return value

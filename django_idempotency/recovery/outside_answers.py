@@ -1,0 +1,104 @@
+"""Continue an operation with an answer that did not come back from its call, but by a webhook or from a person."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from functools import partial
+from uuid import UUID, uuid4
+
+from django.db import transaction
+
+from ..claims.phased import token_after_answer
+from ..conf import current
+from ..core.errors import InProgress
+from ..core.operations import Happened
+from ..core.pasted import as_id
+from ..core.states import Record
+from ..core.values import as_stored
+from ..internals.asgiref import shield_coroutines
+from ..storage import Store, store_for
+from ..storage.ages import find_by_derived_key
+from ..storage.transactions import find_last_commit
+from .sweeping import sweep_claim
+
+logger = logging.getLogger("django_idempotency")
+
+_TRIES = 3
+"""How often the claim may change between reading and writing it."""
+
+
+def answer_call(derived_key: str | UUID | None, outcome: Happened, *, using: str | None = None) -> bool:
+    """Record the outcome of the open call that was sent under this key, and let its operation continue.
+
+    The answer commits with your transaction, and the operation continues in this process after that. If the first
+    attempt is still waiting for the call, that attempt continues instead, with your answer.
+
+    :param outcome: ``Happened(result)``, or ``Happened(result, declined=True)``. The result must have the form that
+        the function of the call returns.
+    :param using: the database of the key. By default, all of IDEMPOTENCY["DATABASES"] are searched.
+    :returns: whether it was recorded. Nothing changes if the key is unknown, if the call has an answer already, or if
+        a ``void`` has begun to reverse it.
+    :raises NotStorable: the result cannot be stored.
+    """
+    if not isinstance(outcome, Happened):
+        raise TypeError("answer_call takes Happened(result), or Happened(result, declined=True) if the call failed.")
+    key = as_id(str(derived_key))
+    if key is None:
+        return False
+    for alias in [using] if using else current().DATABASES:
+        for record_id in find_by_derived_key(alias, key):
+            if _answer(store_for(alias), record_id, str(key), outcome):
+                return True
+    return False
+
+
+def _answer(store: Store, record_id: UUID, key: str, outcome: Happened) -> bool:
+    for _ in range(_TRIES):
+        seen = store.find(record_id)
+        if seen is None or not _awaits(seen, key):
+            return False
+        # The lease of a held claim only leaves time for the call to arrive. A retry that runs just now loses the key.
+        is_running = seen.held_reason is None and (seen.lease_left or 0.0) > 0
+        token = token_after_answer(seen.owner_token) if is_running else uuid4()
+        with transaction.atomic(using=store.alias):
+            # Read again once the row is locked: the owner may have recorded its own answer meanwhile.
+            owned = store.find(record_id) if store.hand_over(record_id, seen.owner_token, token) else None
+            answered = None if owned is None else record_answer(store, owned, key, outcome)
+            if answered is None:
+                transaction.set_rollback(True, using=store.alias)
+                continue
+            if not is_running:
+                transaction.on_commit(partial(_continue, store, answered), using=store.alias)
+        return True
+    raise InProgress
+
+
+def _awaits(record: Record, key: str) -> bool:
+    call = record.progress.awaited_call if record.progress else None
+    return call is not None and call.key == key
+
+
+def record_answer(store: Store, record: Record, key: str, outcome: Happened) -> Record | None:
+    """Write the answer to a claim that the open transaction has taken over. Return None if it awaits no such call."""
+    if record.progress is None or (call := record.progress.awaited_call) is None or call.key != key:
+        return None
+    result = as_stored(outcome.result, f"the answer to the call {call.name!r}")
+    progress = record.progress.with_step(call.with_answer(result, declined=outcome.declined))
+    lease = max(record.lease_left or 0.0, current().LEASE.total_seconds())
+    # Not durable, which would limit the caller's transaction. The next step is, and comes later in the server's log.
+    if not store.advance(record.id, record.owner_token, progress, lease=lease, stale_after=0.0, durable=False):
+        return None
+    return replace(record, progress=progress, held_reason=None, needs_review=False)
+
+
+def _continue(store: Store, record: Record) -> None:
+    """Run the rest of the operation. If this process dies first, a retry or a sweeper does."""
+    if alias := find_last_commit():  # Calls are refused while a transaction is open on any database.
+        transaction.on_commit(partial(_continue, store, record), using=alias)
+        return
+    shield_coroutines()
+    try:
+        sweep_claim(store, record)
+    except Exception:  # The caller's transaction is committed, and must not seem to have failed.
+        logger.exception("%s has its answer, and is left to a sweeper.", record.id)
