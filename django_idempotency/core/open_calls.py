@@ -93,8 +93,12 @@ def time_until_overdue(options: CallOptions, call: Step, *, now: float) -> float
 
 
 def time_until_given_up(options: CallOptions, call: Step, *, now: float) -> float:
-    """Return the seconds until the call counts as declined. One that may have been executed never does."""
-    return options.give_up_after.total_seconds() - _age(call, now) if call.was_never_executed else inf
+    """Return the seconds until the call counts as declined.
+
+    A call that may have been executed never does. Neither does one of a void, where a refusal means "too late".
+    """
+    may_give_up = call.was_never_executed and not call.compensating
+    return options.give_up_after.total_seconds() - _age(call, now) if may_give_up else inf
 
 
 def find_backoff(options: CallOptions, call: Step, *, now: float, at_least: float) -> float:

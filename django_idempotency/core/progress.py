@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any
@@ -48,7 +48,7 @@ class Step:
     compensating: bool = False
     system: str | None = None
     not_executed: int = 0
-    patches: Sequence[str] = ()
+    patches: tuple[str, ...] = ()
 
     @property
     def was_never_executed(self) -> bool:
@@ -160,6 +160,7 @@ class Progress:
             return decode(Encoded(sorted_by_name(document), types or []))
 
         def read_step(kind: str, result: Any, types: list[Any] | None = None, **others: Any) -> Step:
+            others["patches"] = tuple(others.get("patches", ()))
             return Step(kind=StepKind(kind), result=read_value(result, types), **others)
 
         (head,) = parameters if isinstance(parameters, list) else [{"parameters": parameters, "types": [], "terms": {}}]

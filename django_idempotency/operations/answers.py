@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -14,7 +15,7 @@ from ..core.operations import CallOptions, Definition
 from ..core.policy import ResolvedPolicy
 from ..core.progress import Step
 from ..core.states import RecordedResponse
-from ..core.values import Encoded, decode, encode
+from ..core.values import Encoded, as_stored, decode, encode
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""
@@ -103,12 +104,17 @@ class NotExecuted(Exception):
     The call is tried again soon, even if the system takes no keys. An earlier attempt without an answer stays in doubt.
 
     :param result: what ``Declined`` will carry if no attempt is executed within ``give_up_after``.
-    :param retry_after: the seconds that the other system has asked you to wait.
+    :param retry_after: the seconds that the other system has asked you to wait, up to an hour.
     """
 
-    def __init__(self, result: Any = None, *, retry_after: float = 0.0) -> None:
+    def __init__(self, result: Any = None, *, retry_after: float | str | None = None) -> None:
         super().__init__()  # Without the result, which logs would show.
-        self.result, self.retry_after = result, float(retry_after)
+        # Wrong arguments raise no error, which would turn this attempt into one whose outcome is unknown.
+        self.result, self.retry_after = None, 0.0
+        with suppress(NotStorable):
+            self.result = as_stored(result, "the result")
+        with suppress(TypeError, ValueError):
+            self.retry_after = min(float(retry_after or 0), 3600.0)
 
 
 class CallInTransaction(LoggableError, RuntimeError):

@@ -43,6 +43,9 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     found = _look_up(definition, replace(record, progress=progress), call)
     # The connection may have broken meanwhile. A request cannot go on with a new one, which lacks its tenant.
     now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
+    is_early = is_retry and now - (call.started_at or 0.0) < definition.stale_after.total_seconds()
+    if isinstance(found, Happened) and found.declined and is_early and options.takes_keys:
+        found = NotKnownYet("the call may still arrive")  # A resolver may count on stale_after having passed.
     if isinstance(found, Happened):
         claim.record_call(_with_answer(call, found), progress)
         return False

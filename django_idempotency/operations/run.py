@@ -12,13 +12,13 @@ from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
 from ..core.documents import NotStorable
-from ..core.errors import NeedsReview
+from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
 from ..core.values import as_stored
 from .answers import Answer, Declined, OperationChanged, ResultNotStorable
 from .resolving import settle_open_call
-from .steps import Op
+from .steps import Op, require_known_path
 from .terms import note_terms
 
 
@@ -37,13 +37,9 @@ def run(
             f"{definition.name!r} was called under a key whose operation has finished: one key, one effect."
         )
     claim.begin_operation(definition)
-    progress = claim.progress
-    if progress is None:
-        terms = note_terms(claim.policy, current().resolve(definition.policy))
-        progress = Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
-    elif progress.operation != definition.name:
-        raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
+    progress = _find_progress(claim, definition, parameters)
     with _lost_phases_refused(claim):
+        require_known_path(claim, definition, progress)
         # Once a reversal has begun, every later run goes on with it.
         compensating = settle_open_call(claim, definition, is_retry=is_retry) or progress.compensating
     progress = claim.progress or progress
@@ -71,7 +67,19 @@ def run(
         ) from declined
     if claim.sealed is None or not isinstance(answer, Answer):
         raise MisusedOperation(f"The operation {definition.name!r} must return op.finish(...).")
+    if compensating and is_retry:
+        raise OutcomeUnknown  # The caller must not go on, say, to ship the order. The next retry gets the replay.
     return answer
+
+
+def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mapping[str, Any]) -> Progress:
+    progress = claim.progress
+    if progress is None:
+        terms = note_terms(claim.policy, current().resolve(definition.policy))
+        return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
+    if progress.operation != definition.name:
+        raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
+    return progress
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from copy import deepcopy
 from dataclasses import replace
 from functools import partial
@@ -112,6 +112,15 @@ class Op:
                 step = self._commit_phase(name, fn)
         return self._end(step)
 
+    def _require_known_path(self) -> None:
+        """Replay the recorded steps, and take no new one. :raises UnknownCode: this code does not reach them all."""
+        patches = ", ".join(sorted(self._progress.patches))
+        refusal = self._insist_on(UnknownCode(f"this code does not know the path of the patch {patches}"))
+        with suppress(Exception):  # It is stopped at its first new step.
+            self._definition.function(self, **deepcopy(dict(self._progress.parameters)))
+        if any(step.name not in self._begun and not step.compensating for step in self._progress.steps):
+            raise refusal
+
     def _trace(self, kind: str, name: str) -> AbstractContextManager[None, None]:
         return trace_step(self._definition.name, kind, name, self._claim.row.id)
 
@@ -126,7 +135,7 @@ class Op:
 
     def _new_step(self, name: str, kind: StepKind, **fields: Any) -> Step:
         new = [patch for patch, applies in self._patches.items() if applies and patch not in self._progress.patches]
-        return Step(name, kind, compensating=self._compensating, patches=new or (), **fields)
+        return Step(name, kind, compensating=self._compensating, patches=tuple(new), **fields)
 
     def call(self, name: str, fn: Callable[[str], Any], *, system: System | None = None) -> Any:
         """Send a request to another system, outside any transaction.
@@ -260,8 +269,9 @@ class Op:
             # A reversal repeats only its own steps, not those that it reverses.
             others = [step for step in others if step.compensating]
         if missed := [step.name for step in others if step.name not in self._begun]:
-            if unknown := sorted(self._progress.patches - self._patches.keys()):
-                raise self._insist_on(UnknownCode(f"this code does not know the patch {', '.join(unknown)}"))
+            if old_paths := [patch for patch, applies in self._patches.items() if not applies]:
+                # Later code may have dropped the ``if``, and then records no patch.
+                raise self._insist_on(UnknownCode(f"the record does not fit the old path of {', '.join(old_paths)}"))
             where = f"by {self._progress.operation} before {what}"
             raise self._insist_on(OperationChanged(f"Recorded, and not reached any more {where}: {', '.join(missed)}."))
         if not all(step.done for step in others):
@@ -283,6 +293,12 @@ class Op:
         """Return ``refusal``, which each new step raises again: the operation may catch it and go on."""
         self._refusal = refusal
         return refusal
+
+
+def require_known_path(claim: PhasedClaim, definition: Definition, progress: Progress) -> None:
+    """Keep the resolver and the void of older code away from a patched run. They would look for the wrong calls."""
+    if progress.patches:
+        Op(claim, definition, progress, compensating=False)._require_known_path()  # noqa: SLF001 - not for projects
 
 
 _LONGEST_NAME = 255  # the length of the column

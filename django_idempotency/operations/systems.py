@@ -51,7 +51,11 @@ class System:
         }
 
     def complete(self, defaults: CallOptions) -> CallOptions:
-        return replace(defaults, **self._options)
+        options = replace(defaults, **self._options)
+        if options.takes_keys != defaults.takes_keys and defaults.resolver and "resolver" not in self._options:
+            # The resolver of the operation asks another system, and could take a charge there for this call.
+            raise PolicyError(f"Give System({self.name!r}) its resolver, or resolver=None if it cannot be asked.")
+        return options
 
 
 def check_callable(name: str, value: object) -> Any:

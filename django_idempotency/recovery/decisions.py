@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from enum import Enum
 from typing import Any
 from uuid import uuid4
@@ -26,7 +27,7 @@ from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
 from ..storage.transactions import mark_beginning, require_commit
 from .outside_answers import record_answer
-from .sweeping import SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
+from .sweeping import SweepOutcome, SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
 
 logger = logging.getLogger("django_idempotency")
 
@@ -133,12 +134,28 @@ def answer_by_person(
     load_operations()
     store = store_for(alias)
     with _deciding(store, seen, note):
-        record = record_answer(store, _take_over(store, seen), derived_key, outcome)
+        before = _take_over(store, seen)
+        record = record_answer(store, before, derived_key, outcome)
         if record is None:
             raise _NotAsSeen
     logger.warning("%s: a person has answered its call.", seen.id)
     shield_coroutines()
-    return sweep_claim(store, record)
+    swept = sweep_claim(store, record)
+    if isinstance(swept.error, LookupError | TypeError | ValueError | AttributeError):
+        return _take_answer_back(store, before, record, swept)
+    return swept
+
+
+def _take_answer_back(store: Store, before: Record, answered: Record, swept: SweptClaim) -> SweptClaim:
+    """Let the person correct a result that the operation could not read, unless a later step relies on it."""
+    now = store.find(before.id)
+    if now is None or before.progress is None or now.progress != answered.progress:
+        return swept
+    reason = f"the operation failed with the result that was entered ({swept.reason}); correct it and enter it again"
+    with transaction.atomic(using=store.alias):
+        store.advance(before.id, before.owner_token, before.progress, lease=0.0, stale_after=0.0, durable=False)
+        store.hold(before.id, before.owner_token, reason, sweep_after=None)
+    return replace(swept, outcome=SweepOutcome.NEEDS_REVIEW, reason=reason)
 
 
 def _take_over(store: Store, seen: ClaimVersion) -> Record:

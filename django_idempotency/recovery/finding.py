@@ -21,6 +21,8 @@ from django.db import Error as DatabaseFailure, connections
 from django.db.models import Q, QuerySet
 from django.db.models.functions import Length
 
+from ..conf import current
+from ..core.derivation import derive_key
 from ..core.keys import record_id
 from ..core.pasted import as_id, tidy
 from ..core.scope import escape_principal
@@ -28,7 +30,7 @@ from ..core.states import State
 from ..models import IdempotencyKey
 from ..retention import chunks
 from ..scopes import name_user
-from ..storage.ages import find_by_derived_key, with_ages
+from ..storage.ages import claims_in_flight, with_ages
 from ..storage.errors import sqlstate
 from ..storage.transactions import time_limit
 
@@ -94,7 +96,15 @@ class Search:
 
     @cached_property
     def _ids_with_call(self) -> set[UUID]:
-        return {found for key in self._typed_ids() for found in find_by_derived_key(self.alias, key)}
+        """The claims in flight with this derived key. That of a phase may have been sent as a reference."""
+        typed, namespace = set(map(str, self._typed_ids())), current().DERIVED_KEY_NAMESPACE or None
+        claims = claims_in_flight(self.alias).values_list("id", "scope", "key", "steps") if typed else ()
+        return {
+            number
+            for number, scope, key, steps in claims
+            for step in steps or ()
+            if (step.get("key") or derive_key(scope, key, str(step.get("name")), namespace=namespace)) in typed
+        }
 
     def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
         return records.filter(key__in=self.keys) if self.keys else records

@@ -205,7 +205,7 @@ class _Trial:
                 self.calls.error = error
                 self._fail(f"After the call {name!r} has lost its answer, the void fails: {error!r}", _MEND_VOID)
             if has_run:
-                self.report.tried.append(f"the request under a new key, whose call {name!r} is reversed by the void")
+                self.report.tried.append(f"the request under a new key, whose void has run after the call {name!r}")
             else:
                 self.obstacles.append(
                     f"the void for the call {name!r}: a second request did not get that far. Use recover_operations()"

@@ -193,3 +193,26 @@ def test_wrong_options_of_systems_are_refused_where_they_are_declared(workshop):
         workshop.declare(print, systems=[System("bank"), System("bank")])
     with pytest.raises(PolicyError, match="a list of System"):
         workshop.declare(print, systems=System("bank"))
+    with pytest.raises(PolicyError, match="resolver=None"):
+        workshop.declare(print, resolver=print, systems=[System("bank", takes_keys=True)])
+
+
+def test_the_call_of_a_void_is_not_given_up_after_an_outage(workshop):
+    cancel = Mock(side_effect=[NotExecuted(OSError(), retry_after="Fri, 01 Jan 2027 10:00:00 GMT"), None])
+    called = workshop.declare(
+        lambda op: op.call("send", Mock(side_effect=TimeoutError)),
+        void=lambda op: op.call("cancel", cancel) or op.finish(dict, status=409),
+    )
+    with pytest.raises(TimeoutError):
+        run_operation(called)
+    with pytest.raises(NotExecuted):
+        recover_operations()
+    assert recover_operations(after=timedelta(hours=1))[0].status == 409
+
+
+def test_a_retry_before_stale_after_sends_again_instead_of_trusting_a_refusal(workshop):
+    with patch.object(Checkout, "find", return_value=Happened("not listed", declined=True)):
+        checkout = failing(workshop, "lose answer", stale_after=timedelta(minutes=10))
+    checkout.wait(checkout.send().retry_after)
+    checkout.behaviour = "accept"
+    assert checkout.send().status == 201

@@ -147,16 +147,18 @@ def test_a_person_answers_the_call_with_permission_reason_and_history(db, no_ope
             result, status = op.call("send", outside.send), 201
         except Declined as declined:
             result, status = declined.result, 402
-        return op.finish(lambda: result, status=status)
+        return op.finish(lambda: {"id": result["id"]}, status=status)
 
     key, person = held(payout), staff("view", "resolve")
     assert page_of(key, slug) in person.get(page_of(key)).text
     assert decide(staff("view", "change", username="other"), key, slug, result="1").status_code == 403
     assert set(decide(person, key, slug, result="{", reason="").context["form"].errors) == {"result", "reason"}
     assert "has changed" in told(decide(person, key, slug, result="1", owner_token=uuid4()))
+    assert "enter it again" in told(decide(person, key, slug, result='"po_1"'))
+    key = now(key)
     assert "is finished" in told(decide(person, key, slug, result='{"id": "po_1"}'))
     assert (now(key).response_status, bytes(now(key).response_body)) == (status, b'{"id":"po_1"}')
-    assert LogEntry.objects.get().change_message == f"Recorded that the call {slug}. Looked it up: order 7."
+    assert LogEntry.objects.latest("pk").change_message == f"Recorded that the call {slug}. Looked it up: order 7."
 
 
 @pytest.mark.wide
@@ -184,3 +186,9 @@ def test_the_recipes_for_a_second_system_and_its_webhook_finish_a_lost_payout(
         handle({"status": status, "reference": bank.send.call_args.args[0]})
         assert now(key).response_status == response
     bank.send.assert_called_once_with(ANY, 5, timeout=30)
+
+
+def test_show_finds_a_key_in_flight_by_the_derived_key_of_a_phase(workshop, checkout, capsys):
+    checkout.send()
+    call_command("idempotency", "show", workshop.derived_key(checkout.operation, "reserve"))
+    assert str(checkout.record.id) in capsys.readouterr().out

@@ -51,7 +51,7 @@ def test_a_run_keeps_the_path_on_which_it_has_begun(workshop, deploy, begun, res
 def test_old_code_leaves_a_patched_run_to_the_new_code(workshop, deploy):
     with pytest.raises(TimeoutError):
         run_operation(deploy(patched))
-    deploy(old)
+    deploy(old, void=lambda op: op.finish(dict, status=409))
     workshop.lapse()
     assert (workshop.sweep_outcomes(), workshop.effects) == ([SweepOutcome.POSTPONED], ["new check"])
 
@@ -62,3 +62,11 @@ def test_a_void_sees_which_path_the_operation_has_taken(deploy, begun):
         run_operation(deploy(begun))
     deploy(patched, void=lambda op: op.finish(lambda: patched(op), status=409))
     assert recover_operations()[0].data is (begun is patched)
+
+
+def test_patched_code_leaves_a_run_of_the_cleaned_up_code_to_that_code(workshop, deploy):
+    with pytest.raises(TimeoutError):
+        run_operation(deploy(cleaned_up))
+    deploy(patched)
+    workshop.lapse()
+    assert (workshop.sweep_outcomes(), workshop.effects) == ([SweepOutcome.POSTPONED], ["new check"])

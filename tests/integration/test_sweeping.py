@@ -719,6 +719,8 @@ def test_a_reversal_that_has_begun_goes_on_whoever_comes(workshop, takes_keys):
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
     fails.clear()
+    with pytest.raises(OutcomeUnknown):  # so that the caller does not go on as after a payment
+        workshop.run(called, amount=5)
     assert workshop.run(called, amount=5).data == {"status": "voided", "amount": 5}
     assert [step for step, _ in workshop.sent] == ["authorise", "void"]
     assert workshop.effects == ["given back", "reserved"]

@@ -71,7 +71,7 @@ def test_retry_safety_runs_a_working_resolver_and_void(check):
     bank = Bank()
     report = str(check(bank, resolver=bank.find, void=void))
     assert "result of its resolver" in report
-    assert "reversed by the void" in report
+    assert "whose void has run" in report
     assert (len(bank), Transfer.objects.count()) == (1, 1)
 
 
