@@ -796,6 +796,8 @@ def test_with_that_the_reversal_has_begun(workshop):
     with pytest.raises(KeyboardInterrupt):
         workshop.sweep()
     workshop.lapse()
+    with pytest.raises(OutcomeUnknown):
+        workshop.run(called, amount=5)
     assert workshop.run(called, amount=5).data == {"voided": "c-1"}
     assert [step for step, _ in workshop.sent] == ["authorise", "authorise", "void"]
 
