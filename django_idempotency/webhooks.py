@@ -24,7 +24,8 @@ def webhook_policy(
 
     :param provider: the owner of the ids: a name such as ``"stripe"``, or ``callable(request)`` that returns one.
     :param hook: ``callable(request)`` that tells subscriptions apart, if the provider sends one id to several.
-    :param fields: of :class:`IdempotencyPolicy`. ``key`` finds the id. The default ``retention`` is four days.
+    :param fields: of :class:`IdempotencyPolicy`. ``key`` finds the id, and ``verify`` checks the signature. The default
+        ``retention`` is four days.
     :raises PolicyError: an argument is wrong.
     """
     if not (hook is None or callable(hook)):
@@ -37,6 +38,11 @@ def webhook_policy(
     )
     policy = build_policy(defaults, fields)
     return replace(policy, fingerprint=EventRules(**asdict(policy.fingerprint or EventRules())))
+
+
+def is_webhook(policy: IdempotencyPolicy) -> bool:
+    """Return ``True`` if ``webhook_policy`` has made the policy, even if a decorator has replaced a field of it."""
+    return isinstance(policy.fingerprint, EventRules) or isinstance(policy.scope, WebhookScope)
 
 
 @dataclass(frozen=True, repr=False)

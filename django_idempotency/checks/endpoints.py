@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from django.core.checks import CheckMessage
 
 from ..conf import current
+from ..core.fingerprint import EventRules
 from ..core.policy import ResolvedPolicy
 from .ids import found
 from .inspection.plain import ViewInUse, find_unsafe_methods, views_in_use
@@ -57,6 +58,16 @@ def find_endpoints() -> list[Endpoint]:
     return sorted(endpoints.values(), key=lambda each: (each.is_protected, each.url, each.method, each.view))
 
 
+def find_webhook_endpoints() -> set[str]:
+    """Return the names of the endpoints in ROOT_URLCONF whose policy does not compare the bodies of events."""
+    return {
+        f"{name}:{method}"
+        for each in protections_of(views_in_use())
+        if isinstance(getattr(each.policy, "fingerprint", None), EventRules)
+        for name, method in each.endpoints
+    }
+
+
 def unprotected_endpoints() -> Iterator[CheckMessage]:
     for each in find_endpoints() if current().UNPROTECTED is not None else ():
         if each.needs_protection:
@@ -73,10 +84,16 @@ def _endpoints_of(view: ViewInUse) -> Iterator[Endpoint]:
     has_hook = drf is not None and drf.has_policy_hook(view)
     # The methods that the view takes, and what handles each of them.
     names = (ninja and ninja.find_handlers(view)) or dict.fromkeys(find_unsafe_methods(view), view.name)
-    for method in names.keys() & (current().METHODS | policies.keys()):
+    for method in names.keys() & ((current().METHODS - _methods_behind_signatures(view)) | policies.keys()):
         for url in _urls_of(view):
             policy = None if has_hook else policies.get(method)
             yield Endpoint(url, method, names[method], has_hook or method in policies, policy)
+
+
+def _methods_behind_signatures(view: ViewInUse) -> set[str]:
+    """Return the methods that are either protected or refused, because their policy has a ``verify``."""
+    signed = (each for each in protections_of([view]) if getattr(each.policy, "verify", None) is not None)
+    return {method for each in signed for method in each.meant_for}
 
 
 def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:

@@ -93,21 +93,22 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
         yield from _together(protection, alias)
     if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
         methods = sorted(protection.meant_for)
+        result = "each retry runs again" if policy.verify is None else "each request gets 405"
         yield found(
             "W055",
-            f"It takes {' and '.join(methods)}, and its policy protects only other methods, so each retry runs again.",
+            f"It takes {' and '.join(methods)}, and its policy protects only other methods, so {result}.",
             f"Set methods={methods} in its policy.",
             protection.view,
         )
     if policy.scope in GENERIC and not protection.own_scope:
         yield from _anonymous(protection)
-    elif protection.skips_decorator:
+    elif protection.skips_decorator and policy.verify is None:
         yield found(
             "W045",
             "It lets everybody in, and a replay skips the decorators of its handler, also those above @idempotent. If "
             "one of them checks access, such as a signature, a stranger who knows a key gets its response.",
-            "Check access in permission_classes, or in the auth of Django Ninja. If none of these decorators checks "
-            "access, silence this check.",
+            "Check access in permission_classes, in the auth of Django Ninja, or by verify in the policy. If none of "
+            "these decorators checks access, silence this check.",
             protection.view,
         )
     # as_view() refuses these decorators, but a package may add its own later.

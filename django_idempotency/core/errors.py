@@ -108,6 +108,22 @@ class AnonymousScope(IdempotencyError):
     detail = "The caller is not authenticated or has no id, and this endpoint has no other scope for keys."
 
 
+class InvalidSignature(IdempotencyError):
+    slug = "invalid-signature"
+    title = "The signature of this request is missing, wrong or too old"
+    detail = "Nothing was executed. Sign the exact bytes of the body with the secret of this endpoint."
+
+
+class MethodNotAllowed(IdempotencyError):
+    slug = "method-not-allowed"
+    title = "This endpoint does not take requests with this method"
+    detail = "Nothing was executed. Use a method that the Allow header names."
+
+    def __init__(self, allowed: Sequence[str] = ("POST",)) -> None:
+        super().__init__(allowed)
+        self.allowed = allowed
+
+
 class KeyReused(IdempotencyError):
     slug = "key-reused"
     title = "This idempotency key was used for a different request"

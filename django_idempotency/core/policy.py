@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field, fields, replace
 from datetime import timedelta
 from difflib import get_close_matches
@@ -80,6 +80,9 @@ class IdempotencyPolicy:
     :param trust_uuid7: if the key is a UUID of version 7, take its time for when the request was first sent.
     :param compact: in a generic view of the REST framework, record the id of the object instead of the body. A replay
         shows the object as it is then. Other views, and those in PHASED mode, record as usual.
+    :param verify: ``callable(request)`` that returns True if the signature of a request is valid. It can be
+        asynchronous, and ``django_idempotency.signatures`` has some. Every other request gets 403 before its key is
+        read, also under OBSERVE_ONLY. ``methods`` is then POST by default, and all other methods get 405.
     """
 
     required: bool | None = None
@@ -100,12 +103,16 @@ class IdempotencyPolicy:
     refuse_late: bool | None = None
     trust_uuid7: bool | None = None
     compact: bool | None = None
+    verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
             value = getattr(self, name)
             if value is not None:
                 object.__setattr__(self, name, validate(name, value))
+        if self.verify is not None and not self.methods:
+            # Providers do not sign the method, and each method has its own keys. A copy of a delivery would run again.
+            object.__setattr__(self, "methods", frozenset({"POST"}))
 
     @cached_property
     def derived(self) -> dict[object, Any]:
@@ -148,6 +155,8 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
             nearest = get_close_matches(name, known, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(known)}."
             raise PolicyError(f"IdempotencyPolicy has no field {name!r}. {hint}")
+    if "verify" in fields:
+        _verifier("verify", fields["verify"])  # None would silently let everybody in.
     built = replace(policy or IdempotencyPolicy(), **fields)
     if policy and policy.fingerprint and built.fingerprint:
         return replace(built, fingerprint=_keep_headers(policy.fingerprint, built.fingerprint))
@@ -194,6 +203,7 @@ class ResolvedPolicy:
     refuse_late: bool
     trust_uuid7: bool
     compact: bool | None = None
+    verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -287,6 +297,13 @@ def _callable(name: str, value: object) -> object:
     return value
 
 
+def _verifier(name: str, value: object) -> object:
+    if isinstance(value, type) or not callable(value):
+        # The message leaves the value out, because it may be the secret.
+        raise PolicyError(f"{name} must be a callable that takes a request, such as StripeSignature(secret).")
+    return value
+
+
 def _alias(name: str, value: object) -> object:
     if not (callable(value) or (isinstance(value, str) and value)):
         raise PolicyError(f"{name} must be a database alias or a callable from scope to alias, not {value!r}.")
@@ -350,4 +367,5 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "refuse_late": boolean,
     "trust_uuid7": boolean,
     "compact": boolean,
+    "verify": _verifier,
 }

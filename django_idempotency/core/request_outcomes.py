@@ -39,7 +39,7 @@ class RequestOutcome(str, Enum):
     """400: its key, or the time at which it was first sent, was malformed."""
 
     REFUSED = "refused"
-    """Its caller is anonymous, or its body cannot be compared with a retry."""
+    """Its caller is anonymous, its signature is invalid, or its body cannot be compared with a retry."""
 
     LATE = "late"
     """No record stands under its key, and one that did may be gone. It was refused, or ran, as its policy says."""
@@ -92,6 +92,7 @@ _REFUSALS: dict[type[BaseException], RequestOutcome] = {
     errors.MalformedFirstSent: RequestOutcome.MALFORMED_KEY,
     errors.TooLate: RequestOutcome.LATE,
     errors.AnonymousScope: RequestOutcome.REFUSED,
+    errors.InvalidSignature: RequestOutcome.REFUSED,
     errors.MalformedBody: RequestOutcome.REFUSED,
     errors.LeaseLost: RequestOutcome.FENCED,
     errors.StoreUnavailable: RequestOutcome.UNAVAILABLE,

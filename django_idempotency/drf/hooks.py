@@ -34,7 +34,8 @@ class Hooks(_Base):
         """Return the policy for this request, or None to leave it unprotected. GET, HEAD and OPTIONS do not ask for it.
 
         The fields that ``@idempotent`` sets on the handler replace those of this policy. Such a handler is protected
-        even if this returns None: its other fields are those of ``idempotency_policy`` then.
+        even if this returns None: its other fields are those of ``idempotency_policy`` then. If ``idempotency_policy``
+        has a ``verify``, this method can replace it, but not remove it.
         """
         return self.idempotency_policy
 

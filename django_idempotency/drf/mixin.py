@@ -65,18 +65,23 @@ class IdempotencyMixin(Hooks):
 
     def initial(self, request: Request, *args: Any, **kwargs: Any) -> None:
         super().initial(request, *args, **kwargs)
-        if not is_guarded(self) and has_key(request, elsewhere=_may_have_key_elsewhere(self)):
+        if not is_guarded(self) and (has_key(request, elsewhere=_may_have_key_elsewhere(self)) or _verifies(self)):
             require_guard(self, request)
 
 
 def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
-    """Return ``True`` if the key may be outside the header, such as in the body, ``False`` otherwise."""
+    """Return ``True`` if the key may be outside the header, or the body may be signed, ``False`` otherwise."""
     cls: type = type(view)
     if overrides(cls, "get_idempotency_key"):
         return True
     names = actions_of(view).values() or [method.lower() for method in UNSAFE_METHODS]
     policies = [view.idempotency_policy, *(mark.policy for name in names for mark in find_marks(cls, name))]
-    return any(policy is not None and policy.key is not None for policy in policies)
+    return any(policy is not None and (policy.key is not None or policy.verify is not None) for policy in policies)
+
+
+def _verifies(view: IdempotencyMixin) -> bool:
+    # A handler with a policy of its own refuses to run without a guard anyway.
+    return view.idempotency_policy is not None and view.idempotency_policy.verify is not None
 
 
 # --- validation when a view class is made ---

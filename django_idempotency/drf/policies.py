@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
@@ -27,12 +27,13 @@ class Mark:
     def override(self, base: IdempotencyPolicy | None) -> IdempotencyPolicy:
         """Return the policy of the view with the fields that the mark sets.
 
-        Unless the mark names methods, it covers every unsafe method, whatever the policy of the view says.
+        Unless the mark names methods, it covers every unsafe method. Only a view with a ``verify`` keeps its own.
         """
         base = base or _NO_POLICY
         overridden: IdempotencyPolicy | None = base.derived.get(self)
         if overridden is None:
-            methods = IdempotencyPolicy(methods=self.policy.methods or UNSAFE_METHODS)
+            usual = UNSAFE_METHODS if base.verify is None else base.methods
+            methods = IdempotencyPolicy(methods=self.policy.methods or usual)
             overridden = base.derived[self] = base.overridden(self.policy).overridden(methods)
         return overridden
 
@@ -94,12 +95,27 @@ def find_plan(
         setattr(request, _IN_FORCE, (*getattr(request, _IN_FORCE, ()), *marks))
     # A middleware may have taken the method from a header, in small letters.
     method = (request.method or "").upper()
-    if method in SAFE_METHODS:
-        return None
-    policy = view.get_idempotency_policy()
-    if marks:
-        policy = marks[0].override(policy or view.idempotency_policy)
+    policy, declared = None, view.idempotency_policy
+    if method not in SAFE_METHODS:
+        policy = view.get_idempotency_policy()
+        if marks:
+            policy = marks[0].override(policy or declared)
+    if marks or policy is not declared:
+        policy = _keep_verification(policy, declared, marks)
     return None if policy is None else plan_for(policy, _name_of(cls), method, actions.get(sent_as), sent_as)
+
+
+def _keep_verification(
+    chosen: IdempotencyPolicy | None, declared: IdempotencyPolicy | None, marks: tuple[Mark, ...]
+) -> IdempotencyPolicy | None:
+    """Return the chosen policy with the ``verify`` of the handler or the view, which no override can remove."""
+    for mark in marks:
+        if mark.policy.verify is not None:
+            declared = mark.policy
+            break
+    if declared is None or declared.verify is None or (chosen is not None and chosen.verify is not None):
+        return chosen
+    return replace(chosen or declared, verify=declared.verify, methods=declared.methods)
 
 
 def require_in_force(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:

@@ -106,7 +106,7 @@ class _ContractSchema(_Base):
                 "attribute swagger_fake_view."
             )
             return None
-        return plan.policy if plan else None
+        return plan.policy if plan and not plan.refuses_method else None
 
 
 def _register_problem(registry: Any) -> dict[str, Any]:

@@ -25,10 +25,12 @@ def is_async(view: Any) -> bool:
 
 
 def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
-    """Return ``False`` if the view will run without a claim, ``True`` otherwise.
+    """Return ``False`` if the view will run without a claim and without verification, ``True`` otherwise.
 
     It is simply awaited then, so that it ends if its client hangs up, and its tasks can outlive it.
     """
+    if policy.verify is not None:
+        return True
     if request.method in SAFE_METHODS:
         return False
     resolved = current().resolve(policy)

@@ -16,6 +16,7 @@ from django.views import View
 from ..awaiting import to_async, to_sync
 from ..core.errors import IdempotencyError
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy, apply_decorator
+from ..webhooks import is_webhook
 from .asynchronous import is_async, needs_thread
 from .atomic_requests import leads_to, transactions_of
 from .layers import dotted_path, layers_of
@@ -42,6 +43,7 @@ def idempotent_view(target: Any = None, /, **fields: Any) -> Any:
     ``method_decorator(idempotent_view(...), name="dispatch")``. The view may be asynchronous.
 
     Put decorators that check access, such as ``login_required``, above this one: the view does not run on a replay.
+    Under a ``webhook_policy`` with ``verify``, the view is exempt from the middleware for CSRF and for required logins.
 
     :param target: an :class:`IdempotencyPolicy`, or the view if the decorator has no arguments.
     :param fields: fields of the policy, such as ``scope=by_api_key``. They replace those of ``target``.
@@ -63,6 +65,9 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     # For the system checks. The view itself distinguishes two views to which a decorator gave the same name.
     protected.idempotency_policy = policy
     protected.idempotency_origin = view
+    if policy.verify is not None and is_webhook(policy):
+        # A provider has neither a CSRF token nor a session. Its signature takes the place of both.
+        protected.csrf_exempt, protected.login_required = True, False
     return protected
 
 

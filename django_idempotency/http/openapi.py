@@ -157,13 +157,15 @@ def _describe_content(policy: ResolvedPolicy) -> str:
 
 def _find_refusals(policy: ResolvedPolicy) -> dict[int, list[type[errors.IdempotencyError]]]:
     """Return the errors of each status that a client has to expect."""
-    impossible = {
+    left_out = {
         errors.MissingKey: not policy.required,
         errors.MalformedFirstSent: current().FIRST_SENT_HEADER is None,
         errors.TooLate: not policy.refuse_late,
+        errors.AnonymousScope: True,  # The project describes its authentication.
+        errors.InvalidSignature: policy.verify is None,
     }
     found: dict[int, list[type[errors.IdempotencyError]]] = {}
     for error, status in STATUSES.items():
-        if status in (400, 409, 410, 422, 503) and not impossible.get(error):
+        if status in (400, 403, 409, 410, 422, 503) and not left_out.get(error):
             found.setdefault(status, []).append(error)
     return found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
@@ -21,6 +21,7 @@ class Plan:
     """How the requests to one endpoint are handled.
 
     :param capture: returns what is recorded of a response, and ``replay`` makes a response of that again.
+    :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
     """
 
     policy: ResolvedPolicy
@@ -30,12 +31,13 @@ class Plan:
     is_webhook: bool
     capture: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse]
     replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
+    refuses_method: bool = False
 
 
 def plan_for(
     policy: IdempotencyPolicy, view: str, method: str, action: str | None = None, sent_as: str | None = None
 ) -> Plan | None:
-    """Return the plan, or None if the policy does not cover the method. The policy keeps its plans.
+    """Return the plan, or None if the policy leaves the method to the view. The policy keeps its plans.
 
     :param view: the dotted path of the view.
     :param sent_as: the method that names the endpoint, if the view has chosen another one than the client.
@@ -44,7 +46,9 @@ def plan_for(
     settings, method = current(), method.upper()
     case = settings, view, method, action, sent_as
     plan: Plan | None = policy.derived.get(case)
-    if plan is None and method in (resolved := settings.resolve(policy)).methods:
+    if plan is not None:
+        return plan
+    if method in (resolved := settings.resolve(policy)).methods:
         plan = policy.derived[case] = Plan(
             resolved,
             endpoint_name(view, action, sent_as or method, resolved.endpoint),
@@ -54,4 +58,6 @@ def plan_for(
             capture=capture,
             replay=replay,
         )
+    elif resolved.verify is not None and (usual := plan_for(policy, view, min(resolved.methods), action)):
+        plan = replace(usual, refuses_method=True)  # It is not kept, because a client can invent any number of methods.
     return plan

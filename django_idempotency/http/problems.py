@@ -25,6 +25,8 @@ STATUSES: dict[type[errors.IdempotencyError], int] = {
     errors.MalformedFirstSent: 400,
     errors.MalformedBody: 400,
     errors.AnonymousScope: 403,
+    errors.InvalidSignature: 403,
+    errors.MethodNotAllowed: 405,
     errors.InProgress: 409,
     errors.Held: 409,
     errors.LeaseLost: 409,
@@ -64,6 +66,8 @@ def problem_response(error: errors.IdempotencyError, *, html: bool = False) -> H
     if isinstance(error, errors.ResponseNotStored):
         for name, value in error.headers:
             response[name] = value
+    if isinstance(error, errors.MethodNotAllowed):
+        response["Allow"] = ", ".join(error.allowed)
     response["Cache-Control"] = "no-store"
     return response
 

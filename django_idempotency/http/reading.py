@@ -31,6 +31,7 @@ from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, lend, read_body, refuse_partial_form
 from .companions.deliveries import as_delivery
+from .companions.verification import require_signature
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 
@@ -64,6 +65,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     """
     bookmark = Bookmark(reader.request, reader.seen)
     try:
+        if plan.policy.verify is not None:
+            require_signature(plan, reader.request, reader.seen)
         found = _observe(plan, reader) if plan.only_observes else _read_keyed(plan, reader)
         found = found or _accept_without_key(plan, reader.request)
     except IdempotencyError as error:

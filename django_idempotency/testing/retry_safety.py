@@ -27,7 +27,16 @@ from ..storage.ages import claims_in_flight
 from .lost_answers import LostAnswers
 from .lost_commits import losing_commits
 from .operations import usable_databases
-from .sending import Request, client_of, encode, make_stranger, send_in_threads, send_in_workers, why_one_connection
+from .sending import (
+    Request,
+    Sign,
+    client_of,
+    encode,
+    make_stranger,
+    send_in_threads,
+    send_in_workers,
+    why_one_connection,
+)
 from .voids import try_void
 
 
@@ -64,6 +73,7 @@ class RetrySafety:
         method: str = "POST",
         user: Any = None,
         headers: Mapping[str, str] | None = None,
+        sign: Sign | None = None,
         format: str = "json",
         outside: Callable[[], int] | None = None,
         sent: Callable[[], Sequence[object]] | None = None,
@@ -77,7 +87,9 @@ class RetrySafety:
 
         :param data: the body: an object that is sent as JSON, or text or bytes that are sent as they are.
         :param effects: returns a number that one request increases by one, such as ``Charge.objects.count``.
-        :param user: who sends the request. Use ``headers`` if the endpoint knows its callers by a token or a signature.
+        :param user: who sends the request. Use ``headers`` if the endpoint knows its callers by a token.
+        :param sign: for a webhook, ``callable(body, headers)`` that returns the headers of a signature, such as
+            ``StripeSignature(secret).sign``. Each attempt is signed, and one with a wrong signature must be refused.
         :param format: ``json``, or ``multipart`` for a form.
         :param outside: returns how often the view has called other systems or queued tasks, as your fakes of them
             count it. For an operation, count what the other system has done, such as its charges. Mails are always
@@ -100,12 +112,14 @@ class RetrySafety:
         if kill and (reason := why_one_connection()):
             raise ValueError(f"kill=True starts processes that need connections of their own: {reason}")
         key = {current().HEADER: str(uuid4())}
-        request = Request(method.upper(), url, *encode(data, format), headers={**key, **(headers or {})})
+        request = Request(method.upper(), url, *encode(data, format), headers={**key, **(headers or {})}, sign=sign)
+        request = request.with_signature()  # This may choose the id of the event, which all attempts must share.
         stranger = other_user or make_stranger(user)
         trial = _Trial(request, client_of(user), effects, outside, kill)
         if sent is not None:
             trial.try_from_scratch(sent)
         trial.try_attempts(at_once)
+        trial.try_wrong_signature()
         if other_data is None and isinstance(data, Mapping):
             other_data = {**data, "retry_safety": "another body"}
         if other_data is None:
@@ -214,11 +228,25 @@ class _Trial:
     def _with_new_key(self) -> Request:
         return replace(self.request, headers={**self.request.headers, current().HEADER: str(uuid4())})
 
+    def try_wrong_signature(self) -> None:
+        __tracebackhide__ = True
+        if self.request.sign is None:
+            return
+        other = replace(self.request, body='{"retry_safety": "another body"}').with_signature()
+        response = replace(self.request, headers=other.headers, sign=None).send(self.client)
+        self._note("the same request with the signature of another body", [response])
+        if REPLAYED in response or not 400 <= response.status_code < 500:
+            self._fail(
+                "A wrong signature was not refused.",
+                "Set verify in the policy, and let it return False for a wrong signature. A replay skips the view.",
+            )
+
     def try_other_body(self, request: Request) -> None:
         __tracebackhide__ = True
         response = request.send(self.client)
         self._note("another body", [response])
-        if response.status_code != 422:
+        is_same_event = request.sign is not None and REPLAYED in response
+        if response.status_code != 422 and not is_same_event:
             self._fail("Another body under the same key was not refused with 422.", _COMPARE)
 
     def try_other_callers(self, user: Any, stranger: Any, headers: Any) -> None:
@@ -356,7 +384,7 @@ _DERIVE = (
 )
 _COMPARE = (
     "Let the policy compare what matters. If it does, pass other_data that differs in that, or data itself if it "
-    "compares only the key, or if the body is signed."
+    "compares only the key. If the body is signed, pass sign."
 )
 _COUNT = (
     "Let effects() count what the request creates. If the view shows a form again, send what the form accepts: a form "

@@ -7,10 +7,10 @@ import os
 import signal
 import traceback
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from multiprocessing import Pipe, get_context
 from multiprocessing.connection import Connection
 from threading import Barrier
@@ -23,12 +23,14 @@ from django.core.serializers.json import DjangoJSONEncoder
 from django.db import connections, transaction
 from django.http import HttpResponse
 from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
+from django.utils.encoding import force_bytes
 from rest_framework.test import APIClient
 
 from .. import failpoints
 from ..conf import current
 
 Send = Callable[[], Any]
+Sign = Callable[[bytes, Mapping[str, str]], Mapping[str, str]]
 
 _PATIENCE = 60
 """Seconds until a worker that hangs ends itself."""
@@ -41,11 +43,17 @@ class Request:
     body: str | bytes
     content_type: str
     headers: dict[str, str]
+    sign: Sign | None = field(default=None, repr=False)
+
+    def with_signature(self) -> Request:
+        if self.sign is None:
+            return self
+        return replace(self, headers={**self.headers, **self.sign(force_bytes(self.body), self.headers)})
 
     def send(self, client: Any) -> Any:
         # A copy, because a client keeps the exception of its last request, and threads would mix them up.
         return copy(client).generic(
-            self.method, self.url, self.body, content_type=self.content_type, headers=self.headers
+            self.method, self.url, self.body, content_type=self.content_type, headers=self.with_signature().headers
         )
 
 

@@ -18,6 +18,8 @@ PUBLISHED = {
     "malformed-body": 400,
     "too-late": 410,
     "anonymous-scope": 403,
+    "invalid-signature": 403,
+    "method-not-allowed": 405,
     "key-reused": 422,
     "in-progress": 409,
     "lease-lost": 409,
