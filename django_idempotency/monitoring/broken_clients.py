@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from datetime import timedelta
+from urllib.parse import unquote
 
 from django.db import connections
 from django.db.models import Count, F, Window
@@ -57,8 +58,15 @@ class Sign:
 
 
 def find_signs(alias: str) -> list[Sign]:
-    """Search the latest records of a database, some ten thousand of each partition."""
-    return [each for each in count_repeats(alias) if each.repeats >= max(_REPEATS, _REPEAT_SHARE * each.records)]
+    """Search the latest records of a database, some ten thousand of each partition.
+
+    Webhooks are left out: their fingerprints have no body, so different events look like one request.
+    """
+    from ..checks.endpoints import find_webhook_endpoints  # A record does not name its policy. The checks import us.
+
+    signs = [each for each in count_repeats(alias) if each.repeats >= max(_REPEATS, _REPEAT_SHARE * each.records)]
+    webhooks = find_webhook_endpoints() if signs else set()
+    return [each for each in signs if unquote(each.endpoint) not in webhooks]
 
 
 def count_repeats(alias: str) -> list[Sign]:
