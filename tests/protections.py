@@ -50,6 +50,7 @@ class Edit:
 CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
+    "signature": (Edit("http/companions/verification.py", "if not is_valid:", "if False:"),),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",

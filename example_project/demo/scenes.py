@@ -168,7 +168,7 @@ class Scenes:
         self.bob.spent -= 50_00
         self.stage.claim_balance(self.bob)
         forged = send(url, body, list({**headers, "Webhook-Signature": "0" * 64}.items()))
-        self.claim("a forged signature: 401", forged.status == 401, forged)
+        self.claim("a forged signature: 403", forged.status == 403, forged)
 
     def books(self) -> None:
         self.claim("every transfer adds up to nothing", ledger.is_balanced(), list(ledger.unbalanced_transfers()))

@@ -9,15 +9,12 @@ from __future__ import annotations
 import hmac
 import json
 import time
-from collections.abc import Callable
-from functools import wraps
 from typing import Any
 
 from django import forms
 from django.conf import settings
 from django.http import HttpRequest, HttpResponse, JsonResponse
-from django.views.decorators.csrf import csrf_exempt
-from django.views.decorators.http import require_POST
+from django.utils.crypto import constant_time_compare
 
 from django_idempotency.http import idempotent_view
 from django_idempotency.webhooks import webhook_policy
@@ -29,8 +26,6 @@ from .serializers import LARGEST_AMOUNT
 TOLERANCE_SECONDS = 300
 """A signed request older than this is refused. Shorter than the retention of keys by far: whoever records a
 request cannot send it again once its key is forgotten."""
-
-View = Callable[..., HttpResponse]
 
 
 def signature(secret: str, event: str, timestamp: str, body: bytes) -> str:
@@ -50,26 +45,18 @@ def signed_headers(provider: str, event: str, body: bytes) -> dict[str, str]:
     }
 
 
-def signed_by_provider(view: View) -> View:
-    """Refuse what the provider in the URL did not sign. Goes above ``idempotent_view``, so that no stranger
-    reaches a key."""
-
-    @wraps(view)
-    def check(request: HttpRequest, provider: str) -> HttpResponse:
-        secret = settings.WEBHOOK_SECRETS.get(provider)
-        timestamp = request.headers.get("Webhook-Timestamp", "")
-        if secret is None or not _is_recent(timestamp):
-            return _refusal("The signature is missing or too old.", 401)
-        expected = signature(secret, request.headers.get("Idempotency-Key", ""), timestamp, request.body)
-        if not hmac.compare_digest(expected.encode(), request.headers.get("Webhook-Signature", "").encode()):
-            return _refusal("The signature does not fit.", 401)
-        return view(request, provider)
-
-    return check
+def is_signed_by_provider(request: HttpRequest) -> bool:
+    """Return whether the provider in the URL has signed the request, and recently."""
+    secret = settings.WEBHOOK_SECRETS.get(by_provider(request))
+    timestamp = request.headers.get("Webhook-Timestamp", "")
+    if not secret or not _is_recent(timestamp):
+        return False
+    expected = signature(secret, request.headers.get("Idempotency-Key", ""), timestamp, request.body)
+    return constant_time_compare(expected, request.headers.get("Webhook-Signature", ""))
 
 
 def by_provider(request: HttpRequest) -> str | None:
-    """Two providers may number their events alike. The signature has proved the name by now."""
+    """Two providers may number their events alike."""
     match = request.resolver_match
     return match.kwargs["provider"] if match else None
 
@@ -80,10 +67,7 @@ class DepositForm(forms.Form):
     currency = forms.CharField(validators=[currency_code])
 
 
-@csrf_exempt
-@require_POST
-@signed_by_provider
-@idempotent_view(webhook_policy(by_provider))
+@idempotent_view(webhook_policy(by_provider, verify=is_signed_by_provider))
 def deposit(request: HttpRequest, provider: str) -> HttpResponse:
     """A provider received money for an account."""
     form = DepositForm(_json_object(request.body))
@@ -93,7 +77,7 @@ def deposit(request: HttpRequest, provider: str) -> HttpResponse:
         kind=Account.Kind.CUSTOMER, pk=form.cleaned_data["account"], currency=form.cleaned_data["currency"]
     ).first()
     if account is None:
-        return _refusal("There is no such account in that currency.", 404)
+        return JsonResponse({"detail": "There is no such account in that currency."}, status=404)
     memo = f"{provider} {request.headers['Idempotency-Key']}"
     transfer = services.deposit(account, form.cleaned_data["amount"], memo=memo)
     return JsonResponse({"transfer": transfer.pk}, status=201)
@@ -111,7 +95,3 @@ def _is_recent(timestamp: str) -> bool:
     if not (timestamp.isascii() and timestamp.isdigit() and len(timestamp) < 20):
         return False
     return abs(time.time() - int(timestamp)) <= TOLERANCE_SECONDS
-
-
-def _refusal(detail: str, status: int) -> HttpResponse:
-    return JsonResponse({"detail": detail}, status=status)

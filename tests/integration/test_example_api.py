@@ -178,8 +178,8 @@ class TestWebhook:
                 "Webhook-Signature": webhooks.signature("only-for-the-example", "evt_1", old, raw),
             },
         ):
-            assert self.deliver(client, raw, **wrong).status_code == 401, wrong
-        assert client.post("/webhooks/nobody/", b"{}", content_type="application/json").status_code == 401
+            assert self.deliver(client, raw, **wrong).status_code == 403, wrong
+        assert client.post("/webhooks/nobody/", b"{}", content_type="application/json").status_code == 403
         assert ledger.balance(account) == 100
 
     @pytest.mark.full

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import re
 import time
 from base64 import b64encode
 from inspect import unwrap
@@ -17,8 +18,7 @@ from django.urls import path
 from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from tests.support.recipes import run_recipe
-from tests.support.walkthrough import REPOSITORY, blocks_of, section
+from tests.support.recipes import find_recipe, run_recipe
 
 pytestmark = pytest.mark.django_db
 
@@ -39,22 +39,34 @@ def sign_for_shopify(body):
     return {"X-Shopify-Hmac-SHA256": b64encode(hmac.digest(SECRET.encode(), body, "sha256")).decode()}
 
 
+def sign_by_standard(body, sent_at=None):
+    sent_at, event = sent_at or int(time.time()), json.loads(body)["id"]
+    digest = hmac.digest(SECRET.encode(), f"{event}.{sent_at}.".encode() + body, "sha256")
+    return {"webhook-timestamp": str(sent_at), "webhook-signature": f"v1,AAAA v1,{b64encode(digest).decode()}"}
+
+
+LIBRARIES = {"Stripe": "stripe", "Acme": "standardwebhooks"}
 PROVIDERS = {
+    "Acme": (sign_by_standard, lambda event: {"webhook-id": event}),
     "Stripe": (sign_for_stripe, lambda event: {}),
     "GitHub": (sign_for_github, lambda event: {"X-GitHub-Delivery": event}),
     "Shopify": (sign_for_shopify, lambda event: {"X-Shopify-Webhook-Id": event}),
 }
 
 
-@pytest.fixture(params=PROVIDERS)
+@pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.full] * (name in LIBRARIES)) for name in PROVIDERS])
 def provider(request, settings, client):
     """Delivers events to the view of one recipe. Each that is handled makes a group."""
     name = request.param
     settings.STRIPE_WEBHOOK_SECRET = settings.GITHUB_WEBHOOK_SECRET = settings.SHOPIFY_CLIENT_SECRET = SECRET
-    page = (REPOSITORY / "docs/how-to/webhooks.md").read_text(encoding="utf-8")
-    (recipe,) = blocks_of(section(page, name))
+    if name in LIBRARIES:
+        pytest.importorskip(LIBRARIES[name])
+    settings.ACME_WEBHOOK_SECRET = "whsec_" + b64encode(SECRET.encode()).decode()
+    recipe = find_recipe("webhooks.md", "def stripe_event").replace("stripe_event", f"{name.lower()}_event")
+    if name != "Stripe":  # The guide shows only the policies of the other providers.
+        recipe = re.sub("policy = .*", find_recipe("webhooks.md", f"settings.{name.upper()}_"), recipe)
     module = {"__name__": "shop.webhooks", "handle": lambda event: Group.objects.create(name=event["name"])}
-    exec(recipe.text, module)
+    exec(recipe, module)
     view = module[f"{name.lower()}_event"]
 
     def route(view):
@@ -90,6 +102,15 @@ def test_without_the_signature_nobody_gets_a_response_that_is_recorded(provider)
     assert IdempotencyKey.objects.count() == 1
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("provider", ["Acme"], indirect=True)
+def test_a_standard_signature_is_valid_only_for_its_id_and_its_time(provider):
+    body = json.dumps({"id": "evt_1", "name": "evt_1"}).encode()
+    for headers in (sign_by_standard(body, int(time.time()) - 900), sign_by_standard(body) | {"webhook-id": "evt_2"}):
+        assert provider.deliver("evt_1", headers=headers).status_code == 403
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("provider", ["Stripe"], indirect=True)
 def test_stripe_changes_what_it_says_of_the_delivery_and_its_signatures_grow_old(provider):
     assert provider.deliver("evt_1", pending_webhooks=2).status_code == 200
