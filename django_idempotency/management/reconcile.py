@@ -84,7 +84,7 @@ def _moment(text: str) -> datetime:
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: no Reconciliation is declared, a database failed, there are duplicates, or a model was not
     compared."""
-    if any(options.get(name) is not None for name in ("against", "step", "field")):
+    if any(options.get(name) is not None for name in ("against", "column", "step", "field")):
         unaccounted.run(output, options)
     else:
         _list_duplicates(output, options)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import sys
 from argparse import ArgumentParser
-from pathlib import Path
+from collections.abc import Collection
 from typing import Any
 
 from django.apps import apps
@@ -16,6 +15,8 @@ from django.db.models import Field
 from ..core.wording import visible
 from ..monitoring import accounting
 from . import reports
+from .export_columns import Column, read_column
+from .export_files import UnreadableExport, read_text
 from .reports import Options, Output
 
 
@@ -23,8 +24,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--against",
         metavar="FILE",
-        help="instead, list all derived keys or references in this file (one a line; - for standard input) that "
-        "nothing accounts for",
+        help="instead, list all derived keys or references in this file (CSV, or one a line; - for standard input) "
+        "that nothing accounts for, or that it lists more than once",
+    )
+    parser.add_argument(
+        "--column", metavar="NAME", help="the heading of their column, or its number from 1 (default: found by content)"
     )
     parser.add_argument("--step", action="append", metavar="NAME", help="the step of those keys; may be repeated")
     parser.add_argument(
@@ -37,15 +41,15 @@ def run(output: Output, options: Options) -> None:
     steps, fields = options["step"] or [], [_field(label) for label in options["field"] or []]
     if not (options["against"] and (steps or fields)):
         raise CommandError("Pass --against FILE with --step NAME for derived keys, or with --field for references.")
-    left = dict.fromkeys(_read(options["against"]), "unknown")
-    total, searched = len(left), set()
+    column = _read(options, fields)
+    left = dict.fromkeys(_group_lines(column), "unknown")
+    searched: set[Field[Any, Any]] = set()
 
     def strike_off(report: reports.DatabaseReport) -> None:
-        for field in fields:
-            if router.allow_migrate_model(report.database, field.model):
-                searched.add(field)
-                for reference in accounting.find_references(report.database, left, field):
-                    del left[reference]
+        for field in _fields_on(report.database, fields):
+            searched.add(field)
+            for reference in accounting.find_references(report.database, left, field):
+                del left[reference]
         for key, status in accounting.find_records(report.database, left, steps):
             # A retry after lost commits leaves a record, even if it fails and books nothing.
             if status is None or status >= 400:
@@ -57,8 +61,33 @@ def run(output: Output, options: Options) -> None:
     reports.raise_errors(compared)  # Before the list, which would have all that the failed database accounts for.
     if missed := [str(field) for field in fields if field not in searched]:
         raise CommandError(f"Not compared, because they are on another database: {', '.join(missed)}.")
+    _print_findings(output, compared, column, left)
+
+
+def _print_findings(
+    output: Output, compared: Collection[reports.DatabaseReport], column: Column, left: dict[str, str]
+) -> None:
+    """:raises CommandError: there are any."""
+    listed = _group_lines(column)
+    repeated = {value: lines for value, lines in listed.items() if len(lines) > 1}
+    for value, numbers in repeated.items():
+        warning = f"possible double charge, listed on {_name_lines(numbers)}"
+        left[value] = f"{left[value]}; {warning}" if value in left else warning
+    blank = {f"line {line}": "no key or reference" for line, value in column.values.items() if not value}
+    left |= blank
+    total = len(listed) + len(blank)
     lines = [f"{total - len(left)} of {total} accounted for", *(f"  {visible(each)}: {left[each]}" for each in left)]
-    output.print_reports(compared, lines, listed=total, unaccounted=left)
+    if column.skipped_lines:
+        lines.append(f"Read column {column.number}. Skipped as header or total: {_name_lines(column.skipped_lines)}.")
+    output.print_reports(
+        compared,
+        lines,
+        listed=total,
+        unaccounted=left,
+        repeated=repeated,
+        column=column.number,
+        skipped_lines=column.skipped_lines,
+    )
     if left:
         raise CommandError(f"Not accounted for: {len(left)}.", returncode=reports.NEEDS_ATTENTION)
 
@@ -74,13 +103,36 @@ def _field(label: str) -> Field[Any, Any]:
     return field
 
 
-def _read(path: str) -> list[str]:
-    advice = "Pass a file in UTF-8, with one key or reference a line."
+def _fields_on(alias: str, fields: Collection[Field[Any, Any]]) -> list[Field[Any, Any]]:
+    return [field for field in fields if router.allow_migrate_model(alias, field.model)]
+
+
+def _read(options: Options, fields: Collection[Field[Any, Any]]) -> Column:
+    def recognize(texts: set[str]) -> set[str]:
+        known = set(filter(accounting.looks_derived, texts)) if options["step"] else set()
+
+        def look_up(report: reports.DatabaseReport) -> None:
+            for field in _fields_on(report.database, fields):
+                known.update(accounting.find_references(report.database, texts, field))
+
+        reports.raise_errors(reports.report_each(options, reports.DatabaseReport, look_up))
+        return known
+
+    path, names = options["against"], [field.name for field in fields]
     try:
-        text = sys.stdin.read() if path == "-" else Path(path).read_text(encoding="utf-8")
-    except (OSError, UnicodeError) as error:
-        raise CommandError(f"--against {path}: {error}. {advice}") from error
-    listed = [line.strip() for line in text.removeprefix("\ufeff").split("\n") if line.strip()]
-    if not listed or "\0" in text:  # An export that has failed must not pass for a clean result.
-        raise CommandError(f"--against {path} is empty, or not text. {advice}")
-    return listed
+        return read_column(read_text(path), wanted=options.get("column"), recognize=recognize, field_names=names)
+    except UnreadableExport as error:
+        raise CommandError(f"--against {path} {error}") from error
+
+
+def _group_lines(column: Column) -> dict[str, list[int]]:
+    """Return the lines of each value, under the spelling that it has on the first of them."""
+    groups: dict[str, list[int]] = {}
+    for line, value in column.values.items():
+        if value:
+            groups.setdefault(accounting.lower_uuid(value), []).append(line)
+    return {column.values[lines[0]]: lines for lines in groups.values()}
+
+
+def _name_lines(lines: list[int]) -> str:
+    return f"{'line' if len(lines) == 1 else 'lines'} {', '.join(map(str, lines))}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
@@ -14,6 +15,18 @@ from ..core.derivation import derive_key
 from ..models import IdempotencyKey
 
 _CHUNK = 900  # SQLite may take only 999 parameters.
+_UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-(?P<version>[0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)
+
+
+def looks_derived(text: str) -> bool:
+    """Return ``True`` if the text is a UUID of version 8, as every derived key is, ``False`` otherwise."""
+    match = _UUID.fullmatch(text)
+    return match is not None and match["version"] == "8"
+
+
+def lower_uuid(text: str) -> str:
+    """Return a UUID in lower case. Other texts stay as they are, because two ids may differ only in case."""
+    return text.lower() if _UUID.fullmatch(text) else text
 
 
 def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> Iterator[tuple[str, int | None]]:
@@ -24,26 +37,28 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
     """
     namespace = current().DERIVED_KEY_NAMESPACE or None
     records = IdempotencyKey.objects.using(alias).order_by("id").values_list("id", "scope", "key", "response_status")
+    spellings = {lower_uuid(text): text for text in listed}
     rest = records
     while steps and (chunk := list(rest[:_CHUNK])):
         for _, scope, key, status in chunk:
             derived = (derive_key(scope, key, step, namespace=namespace) for step in steps)
-            yield from ((each, status) for each in derived if each in listed)
+            yield from ((spellings[each], status) for each in derived if spellings.get(each) in listed)
         rest = records.filter(id__gt=chunk[-1][0])
 
 
 def find_references(alias: str, listed: Collection[str], field: Field[Any, Any]) -> set[str]:
     """Return the listed references that a row has in this field."""
-    values = {}
+    values = []
     for text in listed:
-        with suppress(ValidationError):  # No row can have it.
-            value = field.to_python(text)
-            field.run_validators(value)
-            values[text] = value
+        for spelling in {text, lower_uuid(text)}:
+            with suppress(ValidationError):  # No row can have it.
+                value = field.to_python(spelling)
+                field.run_validators(value)
+                values.append((text, value))
     rows = field.model._base_manager.using(alias).values_list(field.name, flat=True)  # noqa: SLF001 - documented
-    wanted = list(values.values())
+    wanted = [value for _, value in values]
     found: set[Any] = set()
     for start in range(0, len(wanted), _CHUNK):
         found.update(rows.filter(**{f"{field.name}__in": wanted[start : start + _CHUNK]}))
     # Compared again, because MariaDB ignores case.
-    return {text for text, value in values.items() if value in found}
+    return {text for text, value in values if value in found}

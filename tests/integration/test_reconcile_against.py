@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import suppress
-from io import StringIO
+from io import BytesIO, StringIO, TextIOWrapper
 
 import pytest
+from django.contrib.auth.models import Group
 from django.core.management import CommandError, call_command
 
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import derive_key
 from example_project.demo.processor import Fault
 from tests.support.card_payments import CardPayer
 
@@ -62,6 +65,7 @@ def test_a_key_that_both_sides_have_forgotten_pays_under_a_new_reference(control
     [
         ("--against=empty", "with --step"),
         ("--step=authorise", "Pass --against"),
+        ("--column=key", "Pass --against"),
         ("--against=empty --step=authorise", "is empty"),
         ("--against=missing --step=authorise", "No such file"),
         ("--against=empty --field=reference", "names no column"),
@@ -73,3 +77,109 @@ def test_wrong_arguments_are_explained(arguments, message, tmp_path, monkeypatch
     (tmp_path / "empty").touch()
     with pytest.raises(CommandError, match=message):
         call_command("idempotency", "reconcile", *arguments.split())
+
+
+LOST = derive_key("shop", "lost", "authorise")
+BY_KEY, BY_NAME = "--step=authorise", "--field=auth.Group.name"
+
+
+@pytest.fixture
+def reconcile(tmp_path):
+    """Return the exit status for a file, and the printed lines or the error."""
+
+    def reconcile(text, *arguments, encoding="utf-8"):
+        export, out = tmp_path / "export.csv", StringIO()
+        export.write_bytes(text.encode(encoding))
+        try:
+            call_command("idempotency", "reconcile", f"--against={export}", *arguments, stdout=out)
+        except CommandError as error:
+            return error.returncode, out.getvalue().splitlines() or str(error)
+        return 0, out.getvalue().splitlines()
+
+    return reconcile
+
+
+@pytest.fixture
+def paid(control):
+    CardPayer().pay()
+    key = control.requests()[-1].key
+    Group.objects.create(name=key)
+    return key
+
+
+@pytest.mark.parametrize("by", [BY_KEY, BY_NAME])
+def test_a_value_that_is_listed_twice_is_a_possible_double_charge(reconcile, paid, by):
+    assert reconcile(paid, by) == (0, ["1 of 1 accounted for"])
+    twice, finding = f"{paid}\n\n{paid.upper()}", f"  {paid}: possible double charge, listed on lines 1, 3"
+    assert reconcile(twice, by) == (3, ["0 of 1 accounted for", finding])
+    assert json.loads(reconcile(twice, by, "--json")[1][0])["repeated"] == {paid: [1, 3]}
+
+
+@pytest.mark.parametrize(
+    ("layout", "encoding"),
+    [
+        ("{lost}\r{upper}\r", "utf-8"),
+        ("Idempotency Key\n{lost}\n{paid}", "utf-8-sig"),
+        ('"{lost}"\n"{paid}"', "utf-8"),
+        ("{lost},42.00\n{paid},42.00", "utf-8"),
+        ('note,key\n"two\nlines, ""quoted""",{lost}\n,="{paid}"', "utf-8"),
+        ("sep=;\r\nBetrag;Schlüssel\r\n4,20 €;{lost}\r\n;\r\n4,20 €;{upper}\r\n", "cp1252"),
+        ("Payments\n\nkey\tamount\n{lost}\t1\nkey\tamount\n{paid}\t1\nTotal\t2", "utf-16"),
+    ],
+)
+def test_an_export_gives_the_same_findings_as_a_clean_list(reconcile, paid, layout, encoding):
+    for by in (BY_KEY, BY_NAME):
+        status, lines = reconcile(layout.format(lost=LOST, paid=paid, upper=paid.upper()), by, encoding=encoding)
+        assert (status, lines[:2]) == (3, ["1 of 2 accounted for", f"  {LOST}: unknown"])
+
+
+def test_standard_input_is_decoded_like_a_file(paid, monkeypatch, capsys):
+    monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(paid.encode("utf-16")), encoding="utf-8"))
+    call_command("idempotency", "reconcile", "--against=-", BY_KEY)
+    assert capsys.readouterr().out == "1 of 1 accounted for\n"
+
+
+@pytest.mark.parametrize("name", ["Smith, May", "a;b", '"quoted"', '"open', "key", LOST.upper()])
+def test_a_plain_list_keeps_its_references_as_they_are_written(reconcile, name):
+    Group.objects.bulk_create([Group(name=name), Group(name="Smith")])
+    assert reconcile(f"{name}\nSmith, June", BY_NAME) == (3, ["1 of 2 accounted for", "  Smith, June: unknown"])
+
+
+@pytest.mark.parametrize("rest", ["", ",paid", ",42.00"])
+def test_a_lost_reference_on_the_first_line_is_not_taken_for_a_header(reconcile, rest):
+    Group.objects.create(name="ref_abc")
+    assert reconcile(f"ref_ABC{rest}\nref_abc{rest}", BY_NAME) == (3, ["1 of 2 accounted for", "  ref_ABC: unknown"])
+
+
+def test_a_row_without_a_key_is_listed_by_its_line(reconcile, paid):
+    assert reconcile(f"id,key\nch_1,\nch_2,{paid}", BY_KEY) == (
+        3,
+        ["1 of 2 accounted for", "  line 2: no key or reference", "Read column 2. Skipped as header or total: line 1."],
+    )
+
+
+@pytest.mark.parametrize("column", ["2", "idempotency_key"])
+def test_a_column_is_chosen_by_its_number_or_heading(reconcile, paid, column):
+    assert reconcile(f"Reference,Idempotency Key\n{LOST},{paid}", BY_KEY, f"--column={column}")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("text", "arguments", "message"),
+    [
+        (f"a,b,c\n{LOST},1,{LOST}", [], r"in several columns. Pass --column .* 1 \(a\), 3 \(c\)"),
+        ("id,amount\nch_1,5", [], "no derived key or known reference"),
+        ("order,amount\n7,42", [BY_NAME], "could also be amounts"),
+        ("id;amount\nch_1;5", ["--column=key"], r"no column 'key'.* 2 \(amount\)"),
+        ("id,amount\nch_1,5", ["--column=0"], "no column '0'"),
+        ("key,key\na,b", ["--column=key"], "several columns named 'key'"),
+        ("key,amount", [], "the export is empty"),
+        ("key\n", [], "empty below its header"),
+        (f'key,note\n{LOST},"open\n{LOST},x', [], "from line 2 on"),
+        ("PK\3\4\0\0", [], "save the table as CSV"),
+    ],
+)
+def test_an_ambiguous_or_broken_export_is_refused_with_its_cause(reconcile, text, arguments, message):
+    Group.objects.create(name="42")
+    status, error = reconcile(text, BY_KEY, *arguments)
+    assert status == 1
+    assert re.search(message, error)
