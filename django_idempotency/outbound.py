@@ -1,0 +1,120 @@
+"""Send the HTTP request of a call with httpx or requests, and tell the operation how it ended."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection
+from typing import Any
+
+from .core.errors import LoggableError
+from .operations import Declined, NotExecuted
+
+__all__ = ["send_request"]
+
+_NO_RESPONSE = {"status_code": None, "body": None}
+
+
+class UnclearResponse(LoggableError, RuntimeError):
+    """The response does not show whether the request has had its effect."""
+
+
+def send_request(
+    client: Any,
+    method: str,
+    url: str,
+    *,
+    timeout: float,
+    declined: Collection[int] | Callable[[Any], bool],
+    not_executed: Collection[int] = (401, 403, 404, 405, 413, 415, 429),
+    **options: Any,
+) -> Any:
+    """Send a request in the function of a call, and return the response if its status is 2xx.
+
+    Redirects are not followed, because a failure at the second address says nothing about the first. The ``result`` of
+    ``Declined`` and ``NotExecuted`` is a dict with ``status_code`` and ``body``. Any other error leaves the outcome
+    unknown.
+
+    :param client: an ``httpx.Client`` or a ``requests.Session``.
+    :param timeout: pass ``op.call_timeout``.
+    :param declined: the statuses by which the system refuses for good, or a function that tells from the response.
+    :param not_executed: the statuses by which the system turns a request away before it acts.
+    :param options: for ``client.request()``, such as ``json`` and ``headers``.
+    :raises Declined: the response is one that ``declined`` names.
+    :raises NotExecuted: no connection was made, or the status is in ``not_executed``.
+    """
+    response, was_repeated = _choose_sender(client)(client, method, url, {**options, "timeout": timeout})
+    status = response.status_code
+    is_declined = declined(response) if callable(declined) else status in declined
+    if 200 <= status < 300 and not is_declined:
+        return response
+    if was_repeated:
+        raise UnclearResponse(f"The status {status} answers only the last of the client's retries. Turn them off.")
+    if is_declined:
+        raise Declined(_build_result(response))
+    if status in not_executed:
+        raise NotExecuted(_build_result(response), retry_after=response.headers.get("Retry-After"))
+    raise UnclearResponse(f"The status {status} is not a success, and neither declined nor not_executed names it.")
+
+
+def _choose_sender(client: Any) -> Callable[[Any, str, str, dict[str, Any]], tuple[Any, bool]]:
+    """Return a function that gives the response, and whether the client has retried the request by itself."""
+    # The library of the client is already imported, and the other one may not be installed.
+    if (httpx := sys.modules.get("httpx")) and isinstance(client, httpx.Client):
+        return _send_with_httpx
+    if (requests := sys.modules.get("requests")) and isinstance(client, requests.Session):
+        return _send_with_requests
+    raise TypeError(f"send_request needs an httpx.Client or a requests.Session, not {type(client).__name__}.")
+
+
+def _send_with_httpx(client: Any, method: str, url: str, options: dict[str, Any]) -> tuple[Any, bool]:
+    import httpx
+
+    sends = 0
+    extensions = options.get("extensions") or {}
+
+    # A transport that retries shows only its last response or error, but each attempt is traced.
+    def count_sends(event: str, info: dict[str, Any]) -> None:
+        nonlocal sends
+        # CONNECT only asks a proxy for a tunnel.
+        if event.endswith(".send_request_headers.started") and info["request"].method != b"CONNECT":
+            sends += 1
+        if "trace" in extensions:
+            extensions["trace"](event, info)
+
+    options |= {"follow_redirects": False, "extensions": {**extensions, "trace": count_sends}}
+    try:
+        response = client.request(method, url, **options)
+    except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:
+        if sends:
+            raise
+        raise NotExecuted(_NO_RESPONSE) from error
+    challenges = sum(earlier.status_code == 401 for earlier in response.history)
+    return response, sends - challenges > 1
+
+
+def _send_with_requests(session: Any, method: str, url: str, options: dict[str, Any]) -> tuple[Any, bool]:
+    import requests
+    from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
+
+    try:
+        response = session.request(method, url, **options | {"allow_redirects": False})
+    except requests.ConnectionError as error:
+        # This error also covers a reset after sending, and its reason is only that of the last retry.
+        reason = getattr(error.args[0], "reason", None) if error.args else None
+        if (
+            isinstance(reason, ConnectTimeoutError | NewConnectionError)
+            and session.get_adapter(url).max_retries.total == 0
+            and getattr(error.request, "url", "").startswith(url)  # A hook may have made a request of its own.
+        ):
+            raise NotExecuted(_NO_RESPONSE) from error
+        raise
+    retries = getattr(response.raw, "retries", None)
+    return response, bool(retries and retries.history)
+
+
+def _build_result(response: Any) -> dict[str, Any]:
+    try:
+        body = response.json()
+    except ValueError:
+        body = response.text
+    return {"status_code": response.status_code, "body": body}
