@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from functools import cache
 from types import ModuleType, SimpleNamespace
+from unittest.mock import Mock
 
 import django
 import pytest
@@ -77,7 +78,20 @@ class TestDjangoTasks:
         monkeypatch.setitem(sys.modules, "shop.tasks", tasks)  # the queue keeps the path of the task
         tasks.invoice.call(7, 100)
         (again,) = default_task_backend.results
-        assert (again.args, again.task.run_after is not None) == ([7, 100], True)
+        assert (again.args, again.task.run_after is not None) == ([7, 100, 0], True)
+
+    @pytest.mark.wide
+    @pytest.mark.parametrize(("failures", "queued"), [(0, [[7, 100, 1]]), (20, [])])
+    def test_an_error_of_the_function_is_retried_twenty_times(self, settings, monkeypatch, failures, queued):
+        from django.tasks import default_task_backend
+
+        settings.TASKS = {"default": {"BACKEND": "django.tasks.backends.dummy.DummyBackend"}}
+        tasks = shop("Django's own tasks")
+        monkeypatch.setattr(tasks.Invoice.objects, "create", Mock(side_effect=TimeoutError))
+        monkeypatch.setitem(sys.modules, "shop.tasks", tasks)
+        with pytest.raises(TimeoutError):
+            tasks.invoice.call(7, 100, failures)
+        assert [again.args for again in default_task_backend.results] == queued
 
     def test_the_context_of_a_task_is_not_compared(self):
         from django.tasks import task

@@ -1,0 +1,119 @@
+"""The Celery tasks of the guides and of the example are retried when a mail server hangs up."""
+
+from __future__ import annotations
+
+import socketserver
+import threading
+from datetime import timedelta
+from functools import partial
+from itertools import takewhile
+from smtplib import SMTPServerDisconnected
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
+
+import django
+import pytest
+from celery.exceptions import Retry
+from django.core.mail import send_mail
+from django.utils import timezone
+from rest_framework import viewsets
+
+from django_idempotency import functions
+from django_idempotency.core.operations import registry
+from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.models import IdempotencyKey
+from example_project.payments import tasks
+from tests.integration.test_idempotent_task import worker
+from tests.support.card_payments import CardPayer
+from tests.support.recipes import find_recipe, run_recipe
+
+__all__ = ["worker"]
+
+pytestmark = [pytest.mark.full, pytest.mark.django_db(transaction=True)]
+
+
+class HangsUpOnce(socketserver.StreamRequestHandler):
+    def handle(self):
+        if not self.server.has_hung_up:
+            self.server.has_hung_up = True
+            return
+        self.wfile.write(b"220 ready\r\n")
+        for command in self.rfile:
+            if command.upper() == b"DATA\r\n":
+                self.wfile.write(b"354 go on\r\n")
+                self.server.mails.append(b"".join(takewhile(lambda line: line != b".\r\n", self.rfile)))
+            self.wfile.write(b"250 ok\r\n")
+
+
+@pytest.fixture
+def mails(settings):
+    with socketserver.TCPServer(("127.0.0.1", 0), HangsUpOnce) as server:
+        server.mails, server.has_hung_up = [], False
+        backend, (host, port) = "django.core.mail.backends.smtp.EmailBackend", server.server_address
+        if django.VERSION >= (6, 1):
+            settings.MAILERS = {"default": {"BACKEND": backend, "OPTIONS": {"host": host, "port": port}}}
+        else:
+            settings.EMAIL_BACKEND, settings.EMAIL_HOST, settings.EMAIL_PORT = backend, host, port
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        yield server.mails
+        server.shutdown()
+
+
+@pytest.fixture(autouse=True)
+def tasks_belong_to_the_worker(worker):
+    with (
+        patch("celery.shared_task", partial(worker.app.task, shared=False)),
+        patch.dict(functions._functions, clear=True),
+    ):
+        yield
+
+
+def send(*args, **kwargs):
+    send_mail("Receipt", "Thank you.", None, ["ada@example.com"])
+    return SimpleNamespace(pk=1)
+
+
+def fail_and_retry(worker, mails):
+    """Run the queued task and its retry, and return the reason for the retry."""
+    with pytest.raises(Retry) as retry:
+        worker.work()
+    assert mails == []
+    IdempotencyKey.objects.filter(state="in_flight").update(lease_expires_at=timezone.now() - timedelta(minutes=1))
+    worker.work()
+    return retry.value.exc
+
+
+def test_the_staged_receipt_is_sent_after_the_mail_server_has_hung_up(worker, mails):
+    orders = Mock(**{"objects.get.return_value.email": "ada@example.com"})
+    names = {"Order": orders, "IdempotencyMixin": IdempotencyMixin, "viewsets": viewsets}
+    recipe = run_recipe("start-tasks.md", "def send_receipt", **names)
+    recipe.send_receipt.delay(7, staged_id="1")
+    assert isinstance(fail_and_retry(worker, mails), SMTPServerDisconnected)
+    assert len(mails) == 1
+    recipe.send_receipt.delay(7, staged_id="1")
+    worker.work()
+    assert len(mails) == 1
+
+
+def test_the_invoice_task_is_retried_after_an_error_of_its_function(worker, mails):
+    names = {"__name__": "shop.retried_tasks", "Invoice": Mock(**{"objects.create": send})}
+    code = find_recipe("workers.md", "import IdempotentTask\n\nfrom .models")
+    exec(code.replace("from .models import Invoice", ""), names)
+    names["make_invoice"].delay(7, 100)
+    fail_and_retry(worker, mails)
+    assert len(mails) == 1
+
+
+def test_the_receipt_operation_is_retried_after_the_mail_server_has_hung_up(worker, mails):
+    with patch.dict(registry, clear=True):
+        run_recipe("workers.md", "def receipt", send=lambda *_, **__: send().pk).receipt.delay(payment=7)
+        fail_and_retry(worker, mails)
+    assert len(mails) == 1
+
+
+def test_the_receipt_of_the_example_is_retried_after_the_mail_server_has_hung_up(worker, mails, control):
+    payer = CardPayer(card="declined")  # This makes a payment without starting the task.
+    payer.pay()
+    worker.app.tasks[tasks.receipt.name].delay(payment=str(payer.payment.pk))
+    fail_and_retry(worker, mails)
+    assert len(mails) == 1
