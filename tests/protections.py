@@ -81,9 +81,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
     "announcement of a call": (Edit("claims/phased.py", "self.record(before.with_step(call))\n        if", "if"),),
-    "doubt of an earlier attempt": (
-        Edit("operations/calls.py", "if call.sends - call.not_executed > 1:", "if False:"),
-    ),
+    "doubt of an earlier attempt": (Edit("operations/calls.py", "if call.has_earlier_doubt:", "if False:"),),
     "recovery beside retries": (
         Edit("operations/resolving.py", "found = _look_up(", "found = None if is_retry else _look_up("),
         Edit("claims/claiming.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),

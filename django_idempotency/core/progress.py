@@ -55,6 +55,11 @@ class Step:
         """Whether this call has no answer yet, and each attempt is known to have had no effect."""
         return not self.done and 0 < self.sends == self.not_executed
 
+    @property
+    def has_earlier_doubt(self) -> bool:
+        """While an attempt is being sent, whether one before it may have been executed."""
+        return self.sends - self.not_executed > 1
+
     def with_answer(self, result: Any, *, declined: bool) -> Step:
         return replace(self, done=True, declined=declined, result=result)
 

@@ -20,7 +20,7 @@ from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
 from ..storage.transactions import commits_by_hand
-from .answers import CallInTransaction, Declined, NotExecuted, ResultNotStorable
+from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
 
 
 def attempt_call(
@@ -42,13 +42,16 @@ def attempt_call(
     except Declined as declined:
         outcome = call.with_answer(declined.result, declined=True)
     except NotExecuted as error:
-        if call.sends - call.not_executed > 1:  # An earlier attempt is still in doubt, so nothing has changed.
+        if call.has_earlier_doubt:  # This attempt says nothing about that one.
             return _leave_in_doubt(claim, call, error)
         call = _record(claim, progress, call, replace(call, result=error.result, not_executed=call.sends))
         if call.done:  # by an answer from outside
             return call
         backoff = find_backoff(options, call, now=now, at_least=error.retry_after)
         raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call.name, error, backoff))
+    except MayNotSendAgain as error:
+        claim.note_doubt(error)
+        raise
     except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
         return _leave_in_doubt(claim, call, error)
     return _record(claim, progress, call, outcome)

@@ -30,6 +30,7 @@ from ..tracing import trace_step
 from .answers import (
     Answer,
     Declined,
+    MayNotSendAgain,
     OperationChanged,
     ResultNotStorable,
     as_response,
@@ -57,6 +58,8 @@ class Op:
         self._patches: dict[str, bool] = {}
         """What ``patched`` has returned in this run."""
         self._options = definition.systems[None]
+        self._sending: str | None = None
+        """The name of the call whose function is running."""
         self._refusal: LoggableError | None = None
         """Why this run may take no further step. The record does not show it."""
 
@@ -65,6 +68,15 @@ class Op:
         """The seconds that a call may take. Pass them to the client library that makes the call. Read it inside the
         function of the call, where it is the time-out of that call's system."""
         return self._options.timeout.total_seconds()
+
+    @property
+    def current_call(self) -> Step:
+        """In the function of a call, that call. It has the time ``started_at`` of its first attempt, and
+        ``has_earlier_doubt``, which is True if an attempt before this one may have been executed."""
+        call = self._claim.progress.step(self._sending) if self._sending and self._claim.progress else None
+        if call is None:
+            raise MisusedOperation("Read op.current_call inside the function that you pass to op.call.")
+        return call
 
     @property
     def open_call(self) -> Step:
@@ -142,8 +154,8 @@ class Op:
 
         :param fn: ``callable(key) -> result``. It sends the derived key with the request. If the answer is definitive,
             it returns the result or raises :class:`Declined`. If this attempt has certainly had no effect, it raises
-            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the key is held. It may be
-            asynchronous.
+            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the key is held. After
+            :class:`MayNotSendAgain`, it needs review at once. The function may be asynchronous.
         :param system: the :class:`System` that is called, if the options of the operation do not describe it.
         :raises Declined: the other system refused, now or in an earlier run, or executed no attempt in time.
         :raises OutcomeUnknown: the other system may or may not have acted.
@@ -172,14 +184,14 @@ class Op:
             refusal = refuse_resend(call, options)
             # Outside a reversal, a resolver may still find out what became of the call.
             raise self._insist_on(refusal) if self._compensating else refusal
-        self._options = options
+        self._options, self._sending = options, call.name
         try:
             return attempt_call(self._claim, self._progress, call, fn, options=options, now=now)
-        except ResultNotStorable as error:
+        except (ResultNotStorable, MayNotSendAgain) as error:
             self._insist_on(error)
             raise
         finally:
-            self._options = self._definition.systems[None]
+            self._options, self._sending = self._definition.systems[None], None
             self._progress = self._claim.progress or self._progress
 
     def _find_options(self, system: System | None) -> CallOptions:

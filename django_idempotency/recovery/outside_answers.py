@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import cast
 from uuid import UUID, uuid4
 
 from django.db import transaction
@@ -12,7 +14,7 @@ from django.db import transaction
 from ..claims.phased import token_after_answer
 from ..conf import current
 from ..core.errors import InProgress
-from ..core.operations import Happened
+from ..core.operations import Happened, RecordWithCall
 from ..core.pasted import as_id
 from ..core.states import Record
 from ..core.values import as_stored
@@ -28,7 +30,13 @@ _TRIES = 3
 """How often the claim may change between reading and writing it."""
 
 
-def answer_call(derived_key: str | UUID | None, outcome: Happened, *, using: str | None = None) -> bool:
+def answer_call(
+    derived_key: str | UUID | None,
+    outcome: Happened,
+    *,
+    using: str | None = None,
+    only_if: Callable[[RecordWithCall], bool] | None = None,
+) -> bool:
     """Record the outcome of the open call that was sent under this key, and let its operation continue.
 
     The answer commits with your transaction, and the operation continues in this process after that. If the first
@@ -37,6 +45,8 @@ def answer_call(derived_key: str | UUID | None, outcome: Happened, *, using: str
     :param outcome: ``Happened(result)``, or ``Happened(result, declined=True)``. The result must have the form that
         the function of the call returns.
     :param using: the database of the key. By default, all of IDEMPOTENCY["DATABASES"] are searched.
+    :param only_if: ``callable(record)`` that gets what a resolver gets, and returns whether the answer belongs to this
+        call. A client may use an expired key again, so an event that is older than the call does not.
     :returns: whether it was recorded. Nothing changes if the key is unknown, if the call has an answer already, or if
         a ``void`` has begun to reverse it.
     :raises NotStorable: the result cannot be stored.
@@ -48,15 +58,19 @@ def answer_call(derived_key: str | UUID | None, outcome: Happened, *, using: str
         return False
     for alias in [using] if using else current().DATABASES:
         for record_id in find_by_derived_key(alias, key):
-            if _answer(store_for(alias), record_id, str(key), outcome):
+            if _answer(store_for(alias), record_id, str(key), outcome, only_if):
                 return True
     return False
 
 
-def _answer(store: Store, record_id: UUID, key: str, outcome: Happened) -> bool:
+def _answer(
+    store: Store, record_id: UUID, key: str, outcome: Happened, only_if: Callable[[RecordWithCall], bool] | None
+) -> bool:
     for _ in range(_TRIES):
         seen = store.find(record_id)
         if seen is None or not _awaits(seen, key):
+            return False
+        if only_if is not None and not only_if(cast("RecordWithCall", seen)):
             return False
         # The lease of a held claim only leaves time for the call to arrive. A retry that runs just now loses the key.
         is_running = seen.held_reason is None and (seen.lease_left or 0.0) > 0
