@@ -33,6 +33,7 @@ INSTALLED_APPS = [
     "rest_framework.authtoken",
     "django_idempotency",
     "example_project.payments",
+    "example_project.marketplace",
 ]
 
 MIDDLEWARE = [
@@ -119,6 +120,11 @@ WEBHOOK_SECRETS = env.dict(
 # The card processor's address, and how many seconds it is given for an answer. Without one there are no card payments.
 PROCESSOR_URL = env.str("PROCESSOR_URL", default="")
 PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
+
+# With a key, /marketplace/ takes payments through Stripe. That needs the extra "stripe".
+STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
+STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
+STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")
 
 # Receipts are printed, unless there is a way to send them.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")

@@ -1,3 +1,4 @@
+from django.conf import settings
 from django.contrib import admin
 from django.urls import include, path
 
@@ -6,3 +7,6 @@ urlpatterns = [
     path("api/session/", include("rest_framework.urls")),
     path("", include("example_project.payments.urls")),
 ]
+
+if settings.STRIPE_API_KEY:
+    urlpatterns.append(path("marketplace/", include("example_project.marketplace.urls")))

@@ -29,7 +29,7 @@ from tests.support.walkthrough import REPOSITORY, blocks_of
 
 # What takes fields of a policy as keywords, beside the policy itself.
 DECORATORS = {"idempotent", "idempotent_view"}
-NEEDS = {"django_idempotency.ninja": "ninja"}
+NEEDS = {"django_idempotency.ninja": "ninja", "django_idempotency.stripe": "stripe"}
 FIELDS = IdempotencyPolicy.__dataclass_fields__
 
 

@@ -1,0 +1,75 @@
+"""What an error or an object of Stripe's API v1 proves about a call. See https://docs.stripe.com/error-low-level."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import stripe
+from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
+
+from ..operations import Declined, Happened, MayNotSendAgain, NotExecuted
+
+KEY = "idempotency_key"
+"""The entry of an object's metadata that has the derived key."""
+
+CONFIRMS = "idempotency_confirms"
+"""The entry that marks a payment intent whose call confirms it too."""
+
+KEY_WAS_USED = (
+    "Stripe knows the key of this call from an earlier request: the client has used an expired key again, or the "
+    "database has lost commits. Look the derived key up in Stripe's logs"
+)
+
+
+def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, is_absent: Callable[[], bool]) -> None:
+    """Raise the exception that tells ``op.call`` how the attempt has ended. Return if nobody knows.
+
+    :param is_absent: returns whether Stripe has certainly no object of this call.
+    """
+    is_turned_away = isinstance(error, stripe.RateLimitError | stripe.AuthenticationError | stripe.PermissionError)
+    if is_turned_away or _has_not_connected(error):
+        # A client may get to see the result, and Stripe's own message can quote a part of the API key.
+        result = _as_refusal({"code": "not_executed", "message": "The request could not be made. Try again later."})
+        raise NotExecuted(result, retry_after=(error.headers or {}).get("Retry-After")) from error
+    if isinstance(error, stripe.IdempotencyError) and not has_earlier_doubt:
+        raise MayNotSendAgain(KEY_WAS_USED) from error
+    if error.error is None or (error.headers or {}).get("Stripe-Should-Retry") == "true":
+        return
+    # Stripe validates most parameters before it looks at the key. So if a deployment has changed the request, a 400
+    # can follow an attempt that succeeded. A replayed error, in contrast, is the result that is saved under the key.
+    is_final = isinstance(error, stripe.CardError) or (
+        isinstance(error, stripe.InvalidRequestError)
+        and (not has_earlier_doubt or is_replay(error.headers) or is_absent())
+    )
+    if is_final:
+        raise Declined(_as_refusal(error.error.to_dict())) from error
+
+
+def _has_not_connected(error: stripe.StripeError) -> bool:
+    # The SDK and requests both raise the same error for a connection that breaks after the request was sent.
+    reasons = (getattr(each, "reason", None) for each in getattr(error.__cause__, "args", ()))
+    return any(isinstance(reason, ConnectTimeoutError | NewConnectionError) for reason in reasons)
+
+
+def is_replay(headers: Mapping[str, str] | None) -> bool:
+    return (headers or {}).get("Idempotent-Replayed") == "true"
+
+
+def key_of(found: Mapping[str, Any]) -> str | None:
+    return (found.get("metadata") or {}).get(KEY)
+
+
+def outcome_of(found: Mapping[str, Any]) -> Happened | None:
+    """Return how the call that created this object has ended, or None if the object does not show it yet."""
+    if found["object"] != "payment_intent" or CONFIRMS not in found["metadata"]:
+        return Happened(found)
+    if found["status"] in ("requires_payment_method", "canceled") and found.get("last_payment_error"):
+        return Happened(_as_refusal({**found["last_payment_error"], "payment_intent": found}), declined=True)
+    # The event payment_intent.created can show the intent as it was before the same request confirmed it.
+    return None if found["status"] in ("requires_payment_method", "requires_confirmation") else Happened(found)
+
+
+def _as_refusal(error: Mapping[str, Any]) -> dict[str, str | None]:
+    fields = {name: error.get(name) for name in ("code", "decline_code", "message", "param")}
+    return fields | {"payment_intent": (error.get("payment_intent") or {}).get("id")}

@@ -1,0 +1,203 @@
+"""Stripe as the systems of an operation: send a call, look it up, and answer it by an event."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from functools import partial
+from types import EllipsisType
+from typing import Any
+
+import stripe
+from django.core.exceptions import ImproperlyConfigured
+from django.views.decorators.debug import sensitive_variables
+
+from ..operations import DidNotHappen, MayNotSendAgain, MisusedOperation, Op, Record, Resolution, System
+from ..recovery import answer_call
+from .outcomes import CONFIRMS, KEY, KEY_WAS_USED, is_replay, key_of, outcome_of, raise_if_conclusive
+
+_RETENTION = timedelta(hours=24)
+"""Stripe keeps a key for at least this long."""
+
+_CLOCK_TOLERANCE = 300
+"""The seconds by which the clocks of Stripe and the database may differ."""
+
+_MOST_LISTED = 1000
+"""How many objects of one period a look-up reads, at 100 a request. A client or the sweeper waits for it."""
+
+
+class Stripe:
+    """Your account at Stripe. Pass its ``systems`` to ``@operation``.
+
+    Its ``payment_intents``, ``refunds`` and ``transfers`` each have the method ``create``. Its ``client`` is the
+    ``stripe.StripeClient``.
+
+    :param api_key: a secret or restricted key.
+    :param name: identifies the account in records. Give each account its own, and keep it while calls are in flight.
+    :param timeout: of each request.
+    :param client_options: for ``stripe.StripeClient``, such as ``stripe_version`` or ``base_addresses``, and ``proxy``.
+    """
+
+    @sensitive_variables()
+    def __init__(
+        self, api_key: str, *, name: str = "stripe", timeout: timedelta = timedelta(seconds=30), **client_options: Any
+    ) -> None:
+        if not isinstance(api_key, str) or not api_key:
+            raise ImproperlyConfigured("Stripe(api_key) takes your secret key as text that is not empty.")
+        if refused := client_options.keys() & {"http_client", "stripe_account", "stripe_context"}:
+            raise ImproperlyConfigured(
+                f"Stripe() does not take {', '.join(sorted(refused))}. It makes its HTTP client from timeout and "
+                "proxy, and each call takes a stripe_account."
+            )
+        self._other_calls = System(name, takes_keys=True, resolver=None, timeout=timeout, retention=_RETENTION)
+        self._is_live = "test" not in api_key.split("_")
+        # The SDK has no time-out for a single request.
+        http_client = stripe.RequestsClient(timeout=timeout.total_seconds(), proxy=client_options.pop("proxy", None))
+        self.client = stripe.StripeClient(api_key, http_client=http_client, **client_options)
+        v1 = self.client.v1
+        self.payment_intents = StripeResource(f"{name}.payment_intents", v1.payment_intents, timeout)
+        self.transfers = StripeResource(f"{name}.transfers", v1.transfers, timeout)
+        # A late charge surprises a customer, but a refund is still owed after an outage.
+        self.refunds = StripeResource(f"{name}.refunds", v1.refunds, timeout, give_up_after=timedelta(days=365))
+        self._resources = {"payment_intent": self.payment_intents, "refund": self.refunds, "transfer": self.transfers}
+        self.systems: list[System] = [self._other_calls, *self._resources.values()]
+
+    def call(
+        self, op: Op, name: str, method: Callable[..., Any], /, *arguments: Any, stripe_account: str | None = None
+    ) -> dict[str, Any]:
+        """Make any other POST of API v1 as the step ``name``. If it gets no answer, it is sent again under its key.
+
+        :param method: of ``client.v1``, such as ``client.v1.payment_intents.capture``. It gets the ``arguments``.
+        :raises Declined: Stripe has refused the request.
+        """
+        if not callable(method):
+            raise MisusedOperation("Stripe.call takes a method of the client and then its arguments. Do not call it.")
+        account = _record_account(op, name, stripe_account)
+        send = partial(_send, op, partial(method, *arguments), account)
+        return dict(op.call(name, send, system=self._other_calls))
+
+    def answer(self, event: Mapping[str, Any] | stripe.Event) -> bool:
+        """Answer the open call that has created the object of this event, and return whether there was one.
+
+        Call it for every event whose signature is verified.
+        """
+        fields = event.to_dict() if isinstance(event, stripe.Event) else event
+        found = (fields.get("data") or {}).get("object") or {}
+        # A charge inherits the metadata of its payment intent, and a live endpoint for Connect gets test events too.
+        resource = self._resources.get(found.get("object", ""))
+        if resource is None or key_of(found) is None or fields.get("livemode") != self._is_live:
+            return False
+
+        def is_of_this_call(record: Record) -> bool:
+            call = record.progress.open_call
+            return (
+                call.system == resource.name
+                and fields.get("account") == _recorded_account(record)
+                and found["created"] >= _earliest(call.started_at)
+            )
+
+        outcome = outcome_of(found)
+        return outcome is not None and answer_call(key_of(found), outcome, only_if=is_of_this_call)
+
+
+class StripeResource(System):
+    """One kind of Stripe's objects, with the resolver that finds them. ``Stripe`` makes the instances."""
+
+    def __init__(
+        self, name: str, service: Any, timeout: timedelta, *, give_up_after: timedelta | EllipsisType = ...
+    ) -> None:
+        super().__init__(
+            name,
+            takes_keys=True,
+            resolver=self._resolve,
+            timeout=timeout,
+            retention=_RETENTION,
+            give_up_after=give_up_after,
+        )
+        self._service = service
+
+    def create(
+        self, op: Op, name: str, params: Mapping[str, Any], *, stripe_account: str | None = None
+    ) -> dict[str, Any]:
+        """Create the object once, as the step ``name``, and return it as a dictionary.
+
+        :param params: as for the SDK, but without ``expand``. They must be the same in each run. The metadata gets the
+            entry ``idempotency_key``, and with ``confirm`` also ``idempotency_confirms``.
+        :param stripe_account: the connected account to act for. It is recorded in a phase before the call.
+        :raises Declined: Stripe has refused the request.
+        """
+        metadata = dict(params.get("metadata") or {})
+        if params.get("expand"):
+            raise MisusedOperation("An event cannot answer a call that has expand. Retrieve those objects afterwards.")
+        if metadata.keys() & {KEY, CONFIRMS}:
+            raise MisusedOperation(f"The metadata {KEY} and {CONFIRMS} identify the call. Give yours other names.")
+        if params.get("confirm"):
+            metadata[CONFIRMS] = "true"
+        account = _record_account(op, name, stripe_account)
+
+        def send(key: str) -> Any:
+            since = _earliest(op.current_call.started_at or 0)
+            request = partial(self._service.create, {**params, "metadata": metadata | {KEY: key}})
+            created = _send(op, request, account, key, is_absent=partial(self._is_absent, key, since, account))
+            if is_replay(created.last_response.headers) and created["created"] < since:
+                raise MayNotSendAgain(KEY_WAS_USED)
+            return created
+
+        return dict(op.call(name, send, system=self))
+
+    def _resolve(self, record: Record) -> Resolution:
+        call = record.progress.open_call
+        found, _ = self._find(call.key, _earliest(call.started_at), _recorded_account(record))
+        # DidNotHappen never frees the key. The call is sent again, and Stripe then replays its result if it has one.
+        return (outcome_of(found) if found else None) or DidNotHappen()
+
+    def _is_absent(self, key: str, since: int, account: str | None) -> bool:
+        found, has_read_all = self._find(key, since, account)
+        return found is None and has_read_all
+
+    def _find(self, key: str, since: int, account: str | None) -> tuple[dict[str, Any] | None, bool]:
+        """Return the object of a call if it is found, and whether no object was left unread.
+
+        Lists are up to date, while Stripe's search can lag by an hour.
+        """
+        # A list begins with the newest object, so on a busy account the time of the first attempt needs its own.
+        later, has_read_all = since + 2 * _CLOCK_TOLERANCE, True
+        for period in ({"gte": since, "lt": later}, {"gte": later}):
+            listed = self._service.list({"created": period, "limit": 100}, _request_options(account))
+            for number, each in enumerate(listed.auto_paging_iter(), 1):
+                if key_of(found := each.to_dict()) == key:
+                    return found, has_read_all
+                if number == _MOST_LISTED:
+                    has_read_all = False
+                    break
+        return None, has_read_all
+
+
+def _send(
+    op: Op, request: Callable[..., Any], account: str | None, key: str, is_absent: Callable[[], bool] = lambda: False
+) -> Any:
+    try:
+        return request(options=_request_options(account) | {"idempotency_key": key})
+    except stripe.StripeError as error:
+        raise_if_conclusive(error, has_earlier_doubt=op.current_call.has_earlier_doubt, is_absent=is_absent)
+        raise
+
+
+def _request_options(account: str | None) -> dict[str, Any]:
+    # The SDK would report only its last attempt, such as a 429 after a time-out that has charged the card.
+    return {"stripe_account": account, "max_network_retries": 0}
+
+
+def _earliest(started_at: float) -> int:
+    """Return the time before which an object belongs to an earlier use of the client's key, not to this call."""
+    return int(started_at) - _CLOCK_TOLERANCE
+
+
+def _record_account(op: Op, call: str, account: str | None) -> str | None:
+    """Return the account of the first run. Each account has its own keys, and the resolver must know where to look."""
+    return op.phase(f"{call}: Stripe account", lambda: account) if account else None
+
+
+def _recorded_account(record: Record) -> str | None:
+    step = record.progress.step(f"{record.progress.open_call.name}: Stripe account")
+    return step.result if step else None

@@ -1,0 +1,1 @@
+"""Payments through Stripe, as the guide shows them. The URLs need STRIPE_API_KEY and the extra ``stripe``."""

@@ -1,0 +1,26 @@
+from __future__ import annotations
+
+from django.conf import settings
+from django.db import models
+
+
+class Payment(models.Model):
+    id = models.CharField(max_length=36, primary_key=True)
+    owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=20, default="reserved")
+    intent = models.CharField(max_length=255, null=True, unique=True)
+    transfer = models.CharField(max_length=255, blank=True)
+
+    def __str__(self) -> str:
+        return self.pk
+
+
+class Refund(models.Model):
+    id = models.CharField(max_length=255, primary_key=True, help_text="The id at Stripe.")
+    payment = models.ForeignKey(Payment, on_delete=models.PROTECT, related_name="refunds")
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=20, default="pending")
+
+    def __str__(self) -> str:
+        return self.pk

@@ -1,0 +1,22 @@
+from __future__ import annotations
+
+from datetime import timedelta
+
+from celery import shared_task
+from django.core.mail import send_mail
+
+from django_idempotency.functions import once
+from django_idempotency.tasks import IdempotentTask
+
+from ..payments.money import format_money
+from .models import Payment
+
+
+@shared_task(
+    base=IdempotentTask, name="marketplace.receipt", autoretry_for=(Exception,), give_up_after=timedelta(hours=12)
+)
+@once(key="{staged_id}")
+def send_receipt(payment: str, staged_id: str) -> None:
+    paid = Payment.objects.get(pk=payment)
+    text = f"We have received {format_money(paid.amount, 'EUR')}."
+    send_mail(f"Receipt for {payment}", text, None, [paid.owner.email])

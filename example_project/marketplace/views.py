@@ -1,0 +1,79 @@
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from django.conf import settings
+from django.http import HttpRequest, HttpResponse
+from django.shortcuts import get_object_or_404
+from rest_framework import serializers
+from rest_framework.decorators import api_view, permission_classes
+from rest_framework.permissions import IsAdminUser
+from rest_framework.request import Request
+from rest_framework.response import Response
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.drf import idempotent
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_body
+from django_idempotency.signatures import StripeSignature
+from django_idempotency.webhooks import webhook_policy
+
+from . import books, checkout
+from .models import Payment
+
+
+class AmountRequest(serializers.Serializer[Any]):
+    amount = serializers.IntegerField(min_value=1, max_value=999_999_99)
+
+
+class PaymentRequest(AmountRequest):
+    token = serializers.CharField(max_length=255)
+
+
+class PurchaseRequest(PaymentRequest):
+    # A real shop takes the seller and the amount from its own order, not from the client.
+    seller = serializers.CharField(max_length=255)
+
+
+@idempotent(mode=IdempotencyMode.PHASED)
+@api_view(["POST"])
+def pay(request: Request) -> Response:
+    asked = PaymentRequest(data=request.data)
+    asked.is_valid(raise_exception=True)
+    answer = checkout.pay(**asked.validated_data | {"owner": request.user.pk})
+    return Response(answer.data, status=answer.status)
+
+
+@idempotent(mode=IdempotencyMode.PHASED)
+@api_view(["POST"])
+def buy(request: Request) -> Response:
+    asked = PurchaseRequest(data=request.data)
+    asked.is_valid(raise_exception=True)
+    answer = checkout.buy(**asked.validated_data | {"owner": request.user.pk})
+    return Response(answer.data, status=answer.status)
+
+
+@idempotent(mode=IdempotencyMode.PHASED)
+@api_view(["POST"])
+@permission_classes([IsAdminUser])
+def refund(request: Request, pk: str) -> Response:
+    payment = get_object_or_404(Payment, pk=pk, status="succeeded")
+    asked = AmountRequest(data=request.data)
+    asked.is_valid(raise_exception=True)
+    answer = checkout.refund(intent=str(payment.intent), **asked.validated_data)
+    return Response(answer.data, status=answer.status)
+
+
+@idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))
+def stripe_event(request: HttpRequest) -> HttpResponse:
+    event = json.loads(request.body)
+    found = event["data"]["object"]
+    # A new intent has the same status as a failed one.
+    if found["object"] == "payment_intent" and event["type"] != "payment_intent.created":
+        if payment := Payment.objects.filter(pk=found["metadata"].get("payment")).first():
+            books.record_payment(payment.pk, found["id"], found["status"])
+    elif found["object"] == "refund" and Payment.objects.filter(intent=found["payment_intent"] or "").exists():
+        books.record_refund(found)
+    checkout.STRIPE.answer(event)
+    return HttpResponse()

@@ -1,0 +1,165 @@
+"""A stand-in for Stripe's API v1 on loopback, after its documentation: keys, lists, events, and faults on demand.
+
+The confirmation token chooses how a payment goes: "card", "declined", "3ds" or "sepa".
+Only "acct_open" takes transfers.
+"""
+
+import json
+import time
+from contextlib import suppress
+from copy import deepcopy
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from urllib.parse import parse_qsl, urlsplit
+from uuid import uuid4
+
+DECLINE = {"type": "card_error", "code": "card_declined", "decline_code": "insufficient_funds", "message": "Declined."}
+FIRST_STATUS = {"card": "succeeded", "declined": "payment_failed", "3ds": "requires_action", "sepa": "processing"}
+
+
+def error(status, code=None, type="invalid_request_error", **more):
+    return status, {"error": {"type": type, "code": code, "message": "Refused.", **more}}
+
+
+class StandIn(ThreadingHTTPServer):
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.reset()
+
+    def __enter__(self):
+        Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+        return self
+
+    def __exit__(self, *exc_info):
+        self.shutdown()
+        self.server_close()
+
+    def reset(self):
+        self.objects, self.saved, self.events, self.posts = {}, {}, [], []
+        self.faults = {}
+        """What happens to the next POSTs for each kind of object: a response in front of the keys, or "lost request",
+        "lost answer", "saved 500" or "saved 500 without effect"."""
+        self.before_answer = lambda: None
+        self.clock_offset = 0
+
+    def all(self, kind, **fields):
+        return [each for each in self.objects.values() if each.items() >= {"object": kind, **fields}.items()]
+
+    def take_events(self):
+        events, self.events = self.events, []
+        return events
+
+    def change(self, found, event, **fields):
+        found.update(fields)
+        head = {"id": f"evt_{uuid4().hex}", "object": "event", "type": f"{found['object']}.{event}", "livemode": False}
+        self.events.append(head | {"account": found["account"], "data": {"object": deepcopy(found)}})
+
+    def add(self, kind, params, **fields):
+        found = {
+            "id": f"{kind}_{uuid4().hex}",
+            "object": kind,
+            "created": int(time.time()) + self.clock_offset,
+            **{name: params.get(name) for name in ("account", "amount", "metadata")},
+        }
+        self.objects[found["id"]] = found
+        self.change(found, "created", **fields)
+        return found
+
+    def advance(self, intent, status):
+        if status == "payment_failed":
+            self.change(intent, status, status="requires_payment_method", last_payment_error=DECLINE)
+        else:
+            charge = self.add("charge", intent)["id"] if status == "succeeded" else None
+            self.change(intent, status, status=status, latest_charge=charge, last_payment_error=None)
+
+    def post(self, kind, params, key):
+        """Return status, body and further headers, or None for no response."""
+        self.posts.append(kind)
+        fault = self.faults[kind].pop(0) if self.faults.get(kind) else None
+        if isinstance(fault, tuple):
+            return fault
+        if fault == "lost request":
+            return None
+        response = self._execute_once(kind, params, (params["account"], key), fault)
+        self.before_answer()
+        return None if fault == "lost answer" else response
+
+    def _execute_once(self, kind, params, key, fault):
+        if kind == "payment_intent" and params["amount"] < 50:  # Validation comes before the key, and is not saved.
+            return error(400, "amount_too_small", param="amount")
+        if key in self.saved:
+            first_params, response = self.saved[key]
+            if params != first_params:
+                return error(400, type="idempotency_error")
+            return *response, {"Idempotent-Replayed": "true"}
+        response = None if fault == "saved 500 without effect" else deepcopy(getattr(self, f"create_{kind}")(params))
+        if fault in ("saved 500", "saved 500 without effect"):
+            response = error(500, type="api_error")
+        self.saved[key] = params, response
+        return response
+
+    def create_payment_intent(self, params):
+        status = FIRST_STATUS.get(params.get("confirmation_token"))
+        if params.get("confirm") and status is None:
+            return error(400, "resource_missing", param="confirmation_token")
+        if status == "requires_action" and params.get("error_on_requires_action"):
+            status = "payment_failed"
+        intent = self.add("payment_intent", params, status="requires_payment_method", client_secret="for the browser")
+        if params.get("confirm"):
+            self.advance(intent, status)
+        return error(402, **DECLINE, payment_intent=intent) if status == "payment_failed" else (200, intent)
+
+    def create_refund(self, params):
+        intent = self.objects[params["payment_intent"]]
+        left = intent["amount"] - sum(each["amount"] for each in self.all("refund", payment_intent=intent["id"]))
+        amount = params.get("amount", left)
+        if intent["status"] != "succeeded" or not 0 < amount <= left:
+            return error(400, "amount_too_large")
+        return 200, self.add("refund", params, amount=amount, payment_intent=intent["id"], status="pending")
+
+    def create_transfer(self, params):
+        if params["destination"] != "acct_open" or not self.all("charge", id=params["source_transaction"]):
+            return error(400, "transfers_not_allowed")
+        return 200, self.add("transfer", params)
+
+    def create_customer(self, params):
+        return (200, self.add("customer", params)) if "@" in params["email"] else error(400, "email_invalid")
+
+    def list(self, kind, params):
+        period = range(int(params["created[gte]"]), int(params.get("created[lt]", 2**40)))
+        found = [each for each in reversed(self.all(kind, account=params["account"])) if each["created"] in period]
+        if "starting_after" in params:
+            found = found[found.index(self.objects[params["starting_after"]]) + 1 :]
+        limit = int(params["limit"])
+        return 200, {"object": "list", "url": f"/v1/{kind}s", "data": found[:limit], "has_more": len(found) > limit}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.respond(*self.server.list(*self.read(urlsplit(self.path).query)))
+
+    def do_POST(self):
+        form = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        if response := self.server.post(*self.read(form), self.headers["Idempotency-Key"]):
+            self.respond(*response)
+
+    def read(self, form):
+        params = {"account": self.headers["Stripe-Account"], "metadata": {}}
+        for name, value in parse_qsl(form):
+            if name.startswith("metadata["):
+                params["metadata"][name.removeprefix("metadata[")[:-1]] = value
+            else:
+                params[name] = int(value) if name == "amount" else value
+        return urlsplit(self.path).path.removeprefix("/v1/").removesuffix("s"), params
+
+    def respond(self, status, body, headers=None):
+        with suppress(OSError):  # The client has timed out.
+            self.send_response(status)
+            for name, value in (headers or {}).items():
+                self.send_header(name.lower(), value)
+            self.end_headers()
+            self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *arguments):
+        pass

@@ -1,0 +1,270 @@
+"""The flows of the Stripe guide: the example under gunicorn, through the real SDK, against a stand-in."""
+
+import json
+import runpy
+from datetime import timedelta
+from unittest.mock import patch
+from uuid import uuid4
+
+import httpx
+import pytest
+import stripe
+from django.contrib.auth.models import User
+from django.core import mail
+from django.test import override_settings
+from rest_framework.authtoken.models import Token
+
+from django_idempotency.recovery.sweeping import load_operations, sweep
+from django_idempotency.storage.ages import claims_in_flight, needs_review
+from django_idempotency.testing.operations import let_time_pass
+from example_project.marketplace.models import Payment, Refund
+from tests.support.servers import served
+
+from .stripe_fixtures import shared_stand_in, stand_in
+from .stripe_stand_in import error
+
+__all__ = ["shared_stand_in", "stand_in"]
+
+pytestmark = pytest.mark.full
+
+SECRET = "whsec_for_tests"
+KINDS = {"charge": "payment_intent", "transfer": "transfer", "refund": "refund", "undo": "refund"}
+KILLS = {"kill before": "before_call", "kill after": "after_call"}
+
+
+@pytest.fixture(scope="module")
+def markers(tmp_path_factory):
+    """The file of each failpoint. It kills the next worker that finds the file missing."""
+    folder = tmp_path_factory.mktemp("failpoints")
+    return {f"{point}/{call}": folder / f"{point}-{call}" for point in KILLS.values() for call in KINDS}
+
+
+@pytest.fixture(scope="module")
+def api(django_db_setup, shared_stand_in, markers):
+    account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": shared_stand_in.url}
+    failpoints = ",".join(f"{point}:kill@{path}" for point, path in markers.items())
+    environment = account | {"ROOT_URLCONF": "example_project.urls", "IDEMPOTENCY_FAILPOINTS": failpoints}
+    with patch.dict(load_operations()), served(environment | {"CONN_MAX_AGE": "60"}, threads=2) as server:
+        with override_settings(**account):
+            runpy.run_module("example_project.marketplace.checkout")  # for the sweeper in this process
+        yield server
+
+
+@pytest.fixture(scope="module")
+def http(api):
+    with httpx.Client(base_url=f"{api.url}/marketplace/", headers={"Connection": "close"}, timeout=60) as client:
+        yield client
+
+
+@pytest.fixture
+def shop(committed, api, http, stand_in, markers):
+    for path in markers.values():
+        path.touch()
+    printed = len(api.log())
+    yield Shop(api, http, stand_in)
+    print(api.log()[printed:])
+
+
+class Shop:
+    def __init__(self, api, http, stand_in):
+        self.api, self.http, self.stand_in = api, http, stand_in
+        self.token = Token.objects.create(
+            user=User.objects.create(username="ann", email="a@example.com", is_staff=True)
+        )
+        self.webhook_statuses = set()
+
+    def post(self, path, **body):
+        headers = {"Authorization": f"Token {self.token}", "Idempotency-Key": str(uuid4())}
+        self.request = self.http.build_request("POST", path, json={"amount": 1000} | body, headers=headers)
+        return self.retry()
+
+    def retry(self):
+        return self.http.send(self.request)
+
+    def deliver(self, events=None):
+        for event in self.stand_in.take_events() if events is None else events:
+            body = json.dumps(event)
+            signature = stripe.WebhookSignature.generate_signature_header(body, SECRET)
+            headers = {"Stripe-Signature": signature, "Content-Type": "application/json"}
+            self.webhook_statuses.add(self.http.post("events/", content=body, headers=headers).status_code)
+
+    def settle(self):
+        """Let customers authenticate and banks pay, and return the events that are not delivered yet."""
+        for intent in self.stand_in.all("payment_intent"):
+            if intent["status"] in ("requires_action", "processing"):
+                self.stand_in.advance(intent, "succeeded")
+        for refund in self.stand_in.all("refund", status="pending"):
+            self.stand_in.change(refund, "updated", status="succeeded")
+        return self.stand_in.take_events()
+
+    def sweep(self, after=timedelta(minutes=2)):
+        let_time_pass("default", after)
+        list(sweep("default", limit=10))
+
+    def assert_books_agree(self, *, paid=0, refunded=0, transferred=0):
+        intents = self.stand_in.all("payment_intent", status="succeeded")
+        refunds, transfers = self.stand_in.all("refund", status="succeeded"), self.stand_in.all("transfer")
+        for ledger, total, books in [
+            (intents, paid, Payment.objects.filter(status="succeeded").values_list("intent", "amount")),
+            (refunds, refunded, Refund.objects.filter(status="succeeded").values_list("id", "amount")),
+            (transfers, transferred, Payment.objects.exclude(transfer="").values_list("transfer", "amount")),
+        ]:
+            assert dict(books) == {each["id"]: each["amount"] for each in ledger}
+            assert sum(each["amount"] for each in ledger) == total
+        payment = Payment.objects.get()
+        mails = self.api.log() + "".join(each.subject for each in mail.outbox)
+        assert (payment.status, mails.count(f"Receipt for {payment}")) == (("succeeded", 1) if paid else ("failed", 0))
+        assert self.webhook_statuses <= {200}
+        assert not claims_in_flight("default").exists()
+
+
+def pay_and_refund(shop, amount=300):
+    return shop.post(f"payments/{shop.post('payments/', token='card').json()['id']}/refunds/", amount=amount)
+
+
+def pay_with(token):
+    return lambda shop: shop.post("payments/", token=token)
+
+
+def buy_from(seller):
+    return lambda shop: shop.post("purchases/", token="card", seller=seller)
+
+
+FLOWS = {
+    # The request, the calls that fail in turn, the final status, and the money that moves.
+    "card": (pay_with("card"), ["charge"], 201, {"paid": 1000}),
+    "declined card": (pay_with("declined"), ["charge"], 402, {}),
+    "3-D Secure": (pay_with("3ds"), ["charge"], 201, {"paid": 1000}),
+    "SEPA": (pay_with("sepa"), ["charge"], 201, {"paid": 1000}),
+    "refund": (pay_and_refund, ["refund"], 201, {"paid": 1000, "refunded": 300}),
+    "purchase": (buy_from("acct_open"), ["transfer"], 201, {"paid": 1000, "transferred": 1000}),
+    "undone": (buy_from("acct_closed"), ["charge", "transfer", "undo"], 402, {"paid": 1000, "refunded": 1000}),
+}
+CASES = [
+    (flow, call, fault)
+    for flow, (_, calls, _, _) in FLOWS.items()
+    for call in calls
+    for fault in ("lost answer", "saved 500", "429", *KILLS)
+    if (flow, call, fault) != ("undone", "transfer", "saved 500")  # Stripe cannot tell. It has its own test.
+]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("webhooks", ["early", "late", "twice", "out of order"])
+@pytest.mark.parametrize(("flow", "call", "fault"), CASES)
+def test_the_books_agree_with_stripe_after_a_fault_at_a_call(shop, stand_in, markers, flow, call, fault, webhooks):
+    start, _, status, money = FLOWS[flow]
+    if webhooks == "early":
+        stand_in.before_answer = lambda: shop.deliver(shop.settle())
+    if fault in KILLS:
+        markers[f"{KILLS[fault]}/{call}"].unlink()
+        with pytest.raises(httpx.TransportError):
+            start(shop)
+    else:
+        stand_in.faults[KINDS[call]] = [error(429) if fault == "429" else fault]
+        is_answered = webhooks == "early" and fault != "429" and (flow, call) != ("undone", "transfer")
+        assert start(shop).status_code == (status if is_answered else 503)
+        assert not stand_in.faults[KINDS[call]]
+
+    def deliver():
+        events = shop.settle()
+        shop.deliver({"twice": events * 2, "out of order": events[::-1]}.get(webhooks, events))
+
+    if webhooks == "late":  # The sweeper must do without them.
+        shop.sweep()
+        assert not claims_in_flight("default").exists()
+    else:
+        deliver()
+        let_time_pass("default", timedelta(minutes=2))
+    if (fault, webhooks) == ("429", "early"):  # An event takes a held key over, also from a retry that is running.
+        assert shop.retry().status_code in (409, status)
+    assert shop.retry().status_code == status
+    deliver()
+    shop.assert_books_agree(**money)
+
+
+@pytest.mark.parametrize(
+    ("amount", "token", "code"), [(30, "card", "amount_too_small"), (1000, "missing", "resource_missing")]
+)
+def test_an_invalid_payment_is_refused_at_once(shop, stand_in, amount, token, code):
+    response = shop.post("payments/", amount=amount, token=token)
+    assert (response.status_code, response.json()["code"], shop.retry().json()) == (402, code, response.json())
+    assert len(stand_in.posts) == 1
+    shop.assert_books_agree()
+
+
+def test_a_sepa_payment_whose_webhook_comes_first_succeeds_with_one_receipt(shop, stand_in):
+    stand_in.before_answer = lambda: shop.deliver(shop.settle())
+    assert shop.post("payments/", token="sepa").json()["status"] == "succeeded"
+    shop.assert_books_agree(paid=1000)
+
+
+@pytest.mark.parametrize("ends", [["succeeded"], ["payment_failed"], ["payment_failed", "succeeded"]], ids=str)
+@pytest.mark.parametrize(("token", "status"), [("3ds", "requires_action"), ("sepa", "processing")])
+def test_a_pending_payment_finishes_its_operation_and_is_settled_by_events(shop, stand_in, token, status, ends):
+    body = shop.post("payments/", token=token).json()
+    shop.deliver()
+    assert (body["status"], Payment.objects.get().status, "client_secret" in body) == (status, status, token == "3ds")
+    assert not claims_in_flight("default").exists()
+    for end in ends:
+        stand_in.advance(*stand_in.all("payment_intent"), end)
+    shop.deliver(stand_in.take_events()[::-1])
+    shop.assert_books_agree(paid=1000 if "succeeded" in ends else 0)
+
+
+def test_a_refund_that_the_bank_returns_stays_failed(shop, stand_in):
+    pay_and_refund(shop)
+    earlier = shop.settle()
+    stand_in.change(*stand_in.all("refund"), "failed", status="failed")
+    shop.deliver(stand_in.take_events() + earlier)
+    assert Refund.objects.get().status == "failed"
+
+
+def test_a_refund_of_more_than_was_paid_is_refused(shop):
+    assert pay_and_refund(shop, 1001).status_code == 402
+    shop.assert_books_agree(paid=1000)
+
+
+def test_a_refund_from_the_dashboard_is_booked_and_payments_of_other_shops_are_not(shop, stand_in):
+    shop.post("payments/", token="card")
+    stand_in.add("payment_intent", {"amount": 70, "metadata": {"payment": "theirs"}}, status="processing")
+    shop.deliver(shop.settle())
+    for intent in stand_in.all("payment_intent"):
+        stand_in.create_refund({"payment_intent": intent["id"]})
+    shop.deliver()
+    assert (Payment.objects.count(), Refund.objects.get().amount, shop.webhook_statuses) == (1, 1000, {200})
+
+
+def test_a_purchase_that_needs_3d_secure_is_declined(shop):
+    assert shop.post("purchases/", token="3ds", seller="acct_open").status_code == 402
+    shop.assert_books_agree()
+
+
+def test_an_outage_gives_up_the_transfer_but_not_the_refund_that_undoes_the_charge(shop, stand_in):
+    stand_in.faults = {"transfer": [error(401)], "refund": [error(401)] * 2}
+    assert buy_from("acct_open")(shop).status_code == 503
+    for _ in range(3):
+        shop.sweep(after=timedelta(days=2))
+    shop.deliver(shop.settle())
+    shop.assert_books_agree(paid=1000, refunded=1000)
+
+
+def test_a_saved_500_without_a_transfer_needs_review_and_refunds_nothing(shop, stand_in):
+    stand_in.faults["transfer"] = ["saved 500"]
+    buy_from("acct_closed")(shop)
+    shop.deliver()
+    shop.sweep()
+    shop.sweep(after=timedelta(hours=18))
+    assert (claims_in_flight("default").filter(needs_review()).count(), stand_in.all("refund")) == (1, [])
+
+
+def test_a_charge_that_cannot_be_undone_needs_review(shop, stand_in):
+    stand_in.faults["refund"] = [error(400, "charge_disputed")]
+    assert buy_from("acct_closed")(shop).status_code == 503
+    assert claims_in_flight("default").filter(needs_review()).exists()
+
+
+def test_an_unsigned_event_settles_no_payment(shop):
+    shop.post("payments/", token="sepa")
+    assert shop.http.post("events/", json=shop.settle()[-1]).is_client_error
+    assert Payment.objects.get().status == "processing"
