@@ -22,7 +22,7 @@ from django.contrib.auth.models import User
 from django.test import TestCase
 from django_idempotency.testing import RetrySafety
 
-from . import processor
+from . import operations, processor
 from .models import CardPayment
 
 send = processor.charge
@@ -39,6 +39,13 @@ class PaymentTests(TestCase):
     def test_the_payment_passes(self):
         spy = mock.Mock(wraps=send)
         self.check(spy, sent=lambda: spy.call_args_list)
+
+    def test_a_payment_whose_webhook_comes_first_stays_succeeded_with_one_receipt(self):
+        pk = operations.reserve(User.objects.create(username="ann").pk, 1, "")
+        with mock.patch.object(operations, "stage") as stage:
+            for status in ("succeeded", "processing", "succeeded"):
+                self.assertEqual(operations.record(pk, {"id": "ch_1", "status": status})["status"], "succeeded")
+        stage.assert_called_once()
 
     def test_a_random_key_fails(self):
         with self.assertRaisesRegex(AssertionError, "'authorise' was sent again, and taken for a new one"):
@@ -58,7 +65,7 @@ grep -x OK tests.log
 ```
 
 ```text
-Ran 3 tests in …
+Ran 4 tests in …
 OK
 ```
 """
