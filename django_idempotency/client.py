@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import sys
 import time
@@ -14,12 +15,15 @@ from math import inf
 from typing import Any
 from uuid import UUID
 
-from httpx import Response
+from httpx import Request, Response
 from httpx_retries import Retry
 
 from .core.keys import check_sent_key, parse_key
+from .internals.httpx import can_repeat_body, find_retried_request
 
 __all__ = ["keyed"]
+
+logger = logging.getLogger("django_idempotency")
 
 
 class _MayPass(Exception):
@@ -27,11 +31,24 @@ class _MayPass(Exception):
 
 
 def _check_whether_final(response: Response) -> None:
-    if "Retry-After" in response.headers and response.status_code in (409, 500):
+    if _is_temporary(response) and _may_resend(response.request):
         raise _MayPass
-    # Without it, a 409 is the response of the view, and a problem document says that a retry would fail too.
-    if response.status_code == 500 and response.headers.get("Content-Type") != "application/problem+json":
-        raise _MayPass
+
+
+def _is_temporary(response: Response) -> bool:
+    status = response.status_code
+    if status == 409 or (status == 500 and response.headers.get("Content-Type") == "application/problem+json"):
+        # Without the header, a 409 is the response of the view, and a problem document says that a retry would fail.
+        return "Retry-After" in response.headers
+    # Gateways have statuses of their own, such as 524. With 501 and 505, the server does not support the request.
+    return status == 429 or (response.is_server_error and status not in (501, 505))
+
+
+def _may_resend(request: Request | None) -> bool:
+    if request is not None and can_repeat_body(request):
+        return True
+    logger.warning("A request is not repeated, because its body can be read only once. Pass the body as bytes.")
+    return False
 
 
 class _UntilDeadline(Retry):
@@ -45,6 +62,14 @@ class _UntilDeadline(Retry):
         # The clock starts in the copy, so the same arguments can be used again later.
         following._ends_at = min(self._ends_at, time.monotonic() + (self.total_timeout or inf))  # noqa: SLF001
         return following
+
+    def is_retryable_status_code(self, status_code: int) -> bool:  # noqa: ARG002 - an override
+        return False  # _check_whether_final decides, because it also sees the headers and the request.
+
+    def is_retryable_exception(self, exception: Exception) -> bool:
+        if isinstance(exception, _MayPass):
+            return True
+        return super().is_retryable_exception(exception) and _may_resend(find_retried_request(exception))
 
     def is_exhausted(self) -> bool:
         return time.monotonic() >= self._ends_at or super().is_exhausted()
@@ -72,7 +97,9 @@ class _UntilDeadline(Retry):
 def keyed(
     key: str | UUID, *, headers: Mapping[str, str] | None = None, deadline: float | timedelta = 120
 ) -> dict[str, Any]:
-    """Return the arguments that make ``httpx_retries.retry_request`` repeat a POST or PATCH under ``key``.
+    """Return the arguments that make ``httpx_retries.retry_request`` repeat a request under ``key``.
+
+    It repeats POST, PUT, PATCH and DELETE, unless the body can be read only once.
 
     :param key: the key of the intent, such as a column of its row. A key that is made for this call protects nothing.
     :param headers: other headers of the request.
@@ -88,10 +115,8 @@ def keyed(
     retry = _UntilDeadline(
         total=sys.maxsize,
         total_timeout=seconds,
-        allowed_methods=["POST", "PATCH"],
-        status_forcelist=[429, 502, 503, 504],
+        allowed_methods=["POST", "PUT", "PATCH", "DELETE"],
         validate_response=_check_whether_final,
-        retry_on_exceptions=[*Retry.RETRYABLE_EXCEPTIONS, _MayPass],
     )
     others = {name: value for name, value in (headers or {}).items() if name.lower() != "idempotency-key"}
     return {"headers": {**others, "Idempotency-Key": f"{key}"}, "extensions": {"retry": retry}}

@@ -38,23 +38,24 @@ def browser(committed, opened):
     return opened
 
 
-def order(browser, *, version=1, **cookies):
+def order(browser, *, version=1, method=None, **cookies):
     """Order the cart in a new tab. Return the status, or that of the error, and the number of orders by then."""
     browser.change_tab("/cart/")
     browser.driver.delete_all_cookies()
     for name, value in cookies.items():
         browser.driver.add_cookie({"name": name, "value": str(value)})
     ordering = """
-        const [version, done] = arguments;
+        const [version, method, done] = arguments;
         import("/send.js")
-          .then(({ send }) => send("/orders/", { version }, "cart 7", version))
+          .then(({ send }) => send("/orders/", { version }, "cart 7", version, method ?? undefined))
           .then(({ status }) => done(status), (error) => done(`error ${error.response?.status ?? error}`));
     """
-    return browser.driver.execute_async_script(ordering, version), Group.objects.count()
+    return browser.driver.execute_async_script(ordering, version, method), Group.objects.count()
 
 
-def test_a_response_that_a_gateway_has_lost_is_fetched_again(browser):
-    assert order(browser, instead=502) == (201, 1)
+@pytest.mark.parametrize(("method", "status"), [("POST", 502), ("PUT", 520), ("PATCH", 522), ("DELETE", 524)])
+def test_a_response_that_a_gateway_has_lost_is_fetched_again(browser, method, status):
+    assert order(browser, method=method, instead=status) == (201, 1)
 
 
 def test_a_second_click_orders_nothing_and_the_next_cart_does(browser):

@@ -27,12 +27,14 @@ class Orders(IdempotencyMixin, APIView):
     """Each order is a group. With the cookie ``refusal``, the view refuses with that status."""
 
     authentication_classes = permission_classes = ()
-    idempotency_policy = IdempotencyPolicy(scope=lambda request: "ann")
+    idempotency_policy = IdempotencyPolicy(scope=lambda request: "ann", methods=["POST", "PUT", "PATCH", "DELETE"])
 
     def post(self, request):
         if refusal := request.COOKIES.get("refusal"):
             return Response({"detail": "No."}, status=int(refusal))
         return Response({"order": Group.objects.create(name=uuid4().hex).pk}, status=201)
+
+    put = patch = delete = post
 
 
 @csrf_exempt

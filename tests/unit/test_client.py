@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
+from io import BytesIO, RawIOBase
 from uuid import UUID
 
 import httpx
 import pytest
 import requests
-from httpx_retries import retry_request
+from httpx_retries import RetryTransport, aretry_request, retry_request
 
 from django_idempotency.client import keyed
 from django_idempotency.core.errors import MalformedKey
@@ -24,8 +27,8 @@ def waits(monkeypatch):
     return waits
 
 
-def send(*answers, **arguments):
-    """Send a POST to a server that answers like this. Return the last answer, and the key of each attempt."""
+def send(*answers, method="POST", **arguments):
+    """Send a request to a server that answers like this. Return the last answer, and the key of each attempt."""
     keys, left = [], iter(answers)
 
     def answer(request):
@@ -36,7 +39,7 @@ def send(*answers, **arguments):
         return answer
 
     with httpx.Client(transport=httpx.MockTransport(answer)) as client:
-        return retry_request(client, "POST", "https://api.example.com/", json={}, **arguments), keys
+        return retry_request(client, method, "https://api.example.com/", json={}, **arguments), keys
 
 
 def test_a_request_is_repeated_under_its_key_when_the_server_says(waits):
@@ -83,7 +86,7 @@ def test_the_recipe_for_requests_backs_off_with_jitter_until_the_deadline(waits)
     recipe, outage = run_recipe("clients.md", "import requests\n"), requests.Response()
     outage.status_code, outage.headers["Retry-After"] = 503, "1"
     recipe.session.send = lambda *_, **__: outage
-    assert recipe.post("http://127.0.0.1/", {}, KEY) is outage
+    assert recipe.request("POST", "http://127.0.0.1/", {}, KEY) is outage
     assert_backs_off_for_two_minutes(waits)
 
 
@@ -103,3 +106,97 @@ def test_a_500_is_repeated_unless_it_is_a_problem_without_retry_after(waits):
     final = httpx.Response(500, headers={"Content-Type": "application/problem+json"})
     response, keys = send(httpx.Response(500), final, **keyed(KEY))
     assert (response, len(keys)) == (final, 2)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE"])
+@pytest.mark.parametrize(("status", "last"), [(520, 200), (522, 200), (524, 200), (501, 501)])
+def test_both_clients_repeat_each_unsafe_method_after_the_error_of_a_gateway(waits, method, status, last):
+    response, _ = send(httpx.Response(status), httpx.Response(200), method=method, **keyed(KEY))
+    assert response.status_code == last
+    recipe, statuses = run_recipe("clients.md", "import requests\n"), iter([status, 200])
+
+    def answer(request, **_):
+        assert (request.method, request.body) == (method, b"[1]")
+        response = requests.Response()
+        response.status_code = next(statuses)
+        return response
+
+    recipe.session.send = answer
+    assert recipe.request(method, "http://127.0.0.1/", [1], KEY).status_code == last
+
+
+class FailsOnce(httpx.BaseTransport, httpx.AsyncBaseTransport):
+    """Reads bodies as a connection does. ``MockTransport`` would keep them in the request for the next attempt."""
+
+    def __init__(self, error=None):
+        self.error, self.bodies = error, []
+
+    def handle_request(self, request):
+        is_unreachable = self.error is httpx.ConnectError and not self.bodies
+        return self.answer(None if is_unreachable else b"".join(request.stream))
+
+    async def handle_async_request(self, request):
+        return self.answer(b"".join([part async for part in request.stream]))
+
+    def answer(self, body):
+        self.bodies.append(body)
+        if len(self.bodies) == 1 and self.error:
+            raise self.error("lost")
+        return httpx.Response(503 if len(self.bodies) == 1 else 201)
+
+
+class Pipe(RawIOBase):
+    def __init__(self, content):
+        self.read = BytesIO(content).read
+
+
+def upload(server, body, *, by_transport=False):
+    """Return the status, or the class of the error."""
+    with httpx.Client(transport=RetryTransport(server) if by_transport else server) as client:
+        request = client.request if by_transport else partial(retry_request, client)
+        try:
+            return request("POST", "http://127.0.0.1/", **body, **keyed(KEY)).status_code
+        except httpx.TransportError as error:
+            return type(error)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("by_transport", [False, True])
+@pytest.mark.parametrize("error", [None, httpx.ReadTimeout])
+class TestBodies:
+    def test_a_body_that_can_be_read_only_once_is_sent_once(self, waits, caplog, error, by_transport):
+        contents = [iter([b"order"]), (part for part in [b"order"]), BytesIO(b"order")]
+        for body in [*({"content": each} for each in contents), {"files": {"a": Pipe(b"order")}}]:
+            server = FailsOnce(error)
+            assert upload(server, body, by_transport=by_transport) == (error or 503)
+            assert [b"order" in each for each in server.bodies] == [True]
+        assert caplog.text.count("Pass the body as bytes") == 4
+
+    def test_a_body_that_can_be_read_again_is_repeated_unchanged(self, waits, error, by_transport):
+        form = {"files": {"a": BytesIO(b"order"), "b": b"more"}, "data": {"c": "d"}}
+        for body in [{"content": b"order"}, {"content": [b"or", b"der"]}, form]:
+            server = FailsOnce(error)
+            assert upload(server, body, by_transport=by_transport) == 201
+            assert server.bodies[0] == server.bodies[1] != b""
+
+
+@pytest.mark.wide
+def test_an_iterator_that_was_not_read_is_sent_by_the_next_attempt(waits):
+    server = FailsOnce(httpx.ConnectError)
+    assert (upload(server, {"content": iter([b"order"])}), server.bodies) == (201, [None, b"order"])
+
+
+@pytest.mark.wide
+def test_an_asynchronous_client_repeats_bytes_and_no_iterator():
+    async def parts():
+        yield b"order"
+
+    async def post(content):
+        async with httpx.AsyncClient(transport=FailsOnce(httpx.ReadTimeout)) as client:
+            arguments = keyed(KEY, deadline=0.001)
+            return await aretry_request(client, "POST", "http://127.0.0.1/", content=content, **arguments)
+
+    assert asyncio.run(post(b"order")).status_code == 201
+    with pytest.raises(httpx.ReadTimeout):
+        asyncio.run(post(parts()))

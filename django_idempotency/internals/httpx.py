@@ -1,0 +1,38 @@
+"""What httpx and httpx-retries do not document."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from httpx import ByteStream, Request
+
+
+def find_retried_request(error: Exception) -> Request | None:
+    """Return the request that httpx-retries would send again after the error that it has just caught.
+
+    ``Retry`` is never given the request. ``error.request`` is unset inside a transport, and is another request after a
+    redirect.
+    """
+    names = error.__traceback__.tb_frame.f_locals if error.__traceback__ else {}
+    candidates = (names.get("request"), getattr(error, "_request", None))
+    return next((each for each in candidates if isinstance(each, Request)), None)
+
+
+def can_repeat_body(request: Request) -> bool:
+    """Return ``True`` if another attempt would send the whole body, ``False`` otherwise.
+
+    httpx refuses only a generator that it has used. Of any other iterator or file, it sends what is left.
+    """
+    stream = request.stream
+    if isinstance(stream, ByteStream):
+        return True
+    if (fields := getattr(stream, "fields", None)) is not None:  # httpx rewinds the files of a multipart body.
+        return all(_can_rewind(field.file) for field in fields if hasattr(field, "file"))
+    is_unread = not getattr(stream, "_is_stream_consumed", True)
+    return is_unread or isinstance(getattr(stream, "_stream", None), list | tuple)
+
+
+def _can_rewind(file: Any) -> bool:
+    if hasattr(file, "seekable"):
+        return bool(file.seekable())
+    return isinstance(file, str | bytes) or hasattr(file, "seek")
