@@ -23,7 +23,8 @@ from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
 from .ids import found
-from .terms import Terms, alias_of, isolation
+from .inspection.plain import views_in_use
+from .terms import Terms, alias_of, drf_inspection, isolation
 
 
 def observe_only() -> Iterator[CheckMessage]:
@@ -217,7 +218,9 @@ def cors_headers() -> Iterator[CheckMessage]:
     """Check what django-cors-headers lets pages on other origins send and read. By default, it is none of ours."""
     if not apps.is_installed("corsheaders"):
         return
-    if missing := _unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER):
+    views, drf = views_in_use(), drf_inspection()
+    preconditions = sorted({name for view in views for name in drf.find_precondition_headers(view)}) if drf else []
+    if missing := _unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions):
         yield found(
             "W015",
             f"Pages on other origins may not send {' and '.join(missing)}: the browser refuses the request, and only "
@@ -225,11 +228,10 @@ def cors_headers() -> Iterator[CheckMessage]:
             f"Add {' and '.join(map(repr, missing))} to CORS_ALLOW_HEADERS. If your settings have none yet: from "
             f"corsheaders.defaults import default_headers; CORS_ALLOW_HEADERS = [*default_headers, *{missing}]",
         )
-    if missing := _unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After"):
+    if missing := _unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After", "ETag" if preconditions else None):
         yield found(
             "W015",
-            f"Pages on other origins cannot read {' and '.join(missing)}, which say what became of a request, and when "
-            "to repeat it.",
+            f"Pages on other origins cannot read {' and '.join(missing)}, which they need for their next request.",
             f"Add {' and '.join(map(repr, missing))} to CORS_EXPOSE_HEADERS.",
         )
 

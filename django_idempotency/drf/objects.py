@@ -10,6 +10,18 @@ def lookup_argument(view: Any) -> str:
     return str(view.lookup_url_kwarg or view.lookup_field)
 
 
+def has_queryset(view: Any) -> bool:
+    """Return ``False`` if the view finds its object by ``get_object()`` alone, ``True`` otherwise."""
+    from rest_framework.generics import GenericAPIView  # It imports the project's filters, which may import us.
+
+    return view.queryset is not None or type(view).get_queryset is not GenericAPIView.get_queryset
+
+
+def read_from(alias: str | None, queryset: Any) -> Any:
+    """Return a queryset that reads from this database, even if a router prefers a replica."""
+    return queryset if queryset.db == alias else queryset.using(alias)
+
+
 def write_alias(view: Any) -> str:
     """Return the database that the objects are written to. A queryset that locks is routed as a write."""
     return str(view.get_queryset().select_for_update().db)

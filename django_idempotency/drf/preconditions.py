@@ -3,25 +3,28 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from copy import copy
 from functools import wraps
 from typing import TYPE_CHECKING, Any
 
-from django.core.exceptions import ImproperlyConfigured, ValidationError as InvalidValue
-from django.db import IntegrityError, transaction
-from django.db.models import F, IntegerField, Model
-from django.utils.http import parse_etags
+from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist, ValidationError as InvalidValue
+from django.db import IntegrityError, router, transaction
+from django.db.models import Field, Model
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.request import Request
 from rest_framework.response import Response
 from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
+from ..core.contexts import contextmanager
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
-from .objects import find_serializer, lookup_argument, write_alias
+from .chosen_ids import find_id_fields, refuse_overwriting
+from .etags import read_versions, set_cacheable_etag
+from .objects import find_serializer, has_queryset, lookup_argument, read_from, write_alias
 from .schema import show_contract
+from .versions import LockedVersion, find_version_field
 
 if TYPE_CHECKING:
     from rest_framework.generics import GenericAPIView
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
 else:
     _Base = object
 
+_READS = ("GET", "HEAD")
 _CHANGES = {"put": "update", "patch": "partial_update", "delete": "destroy"}
 
 
@@ -55,6 +59,7 @@ class PreconditionMixin(_Base):
     create_by_put = False
 
     _is_changing = False
+    _has_changed = False
     _last_serializer: Any = None
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
@@ -85,10 +90,10 @@ class PreconditionMixin(_Base):
 
     def finalize_response(self, request: Request, response: Response, *args: Any, **kwargs: Any) -> Response:
         response = super().finalize_response(request, response, *args, **kwargs)
-        if 200 <= response.status_code < 300 and not response.has_header("ETag") and self._is_about_one_object():
-            instance = getattr(find_serializer(response) or self._last_serializer, "instance", None)
-            if isinstance(instance, Model):
-                response["ETag"] = self._tag_of(instance)
+        if 200 <= response.status_code < 300 and not response.has_header("ETag"):
+            instance = self._find_shown_instance(response)
+            if isinstance(instance, Model) and self._needs_etag(instance):
+                self._set_etag(response, instance)
         return response
 
     def describe_preconditions(self, operation: dict[str, Any], method: str) -> dict[str, Any]:
@@ -101,17 +106,32 @@ class PreconditionMixin(_Base):
     def _is_about_one_object(self) -> bool:
         return not isinstance(self, ViewSetMixin) or self.action in ("create", "retrieve", *_CHANGES.values())
 
-    def _find_version_field(self, instance: Model) -> IntegerField[Any, Any]:
-        for field in instance._meta.get_fields():
-            if field.name == self.version_field and isinstance(field, IntegerField) and not field.null:
-                return field
+    def _find_shown_instance(self, response: Response) -> object:
+        return getattr(find_serializer(response) or self._last_serializer, "instance", None)
+
+    def _needs_etag(self, instance: Model) -> bool:
+        if self._is_about_one_object() or self._has_changed:
+            return True
+        # An extra action may show an object of any model.
+        return self.request.method in _READS and find_version_field(instance, self.version_field) is not None
+
+    def _set_etag(self, response: Response, instance: Model) -> None:
+        version = self._require_version_field(instance).value_from_object(instance)
+        if self.request.method not in _READS:
+            response["ETag"] = f'"{version}"'
+            return
+        set_cacheable_etag(response, instance, version)
+        if str(version) in (read_versions(self.request, "If-Match") or ()):
+            # The condition holds, but ConditionalGetMiddleware would compare the digest too.
+            self.request.META["HTTP_IF_MATCH"] = "*"
+
+    def _require_version_field(self, instance: Model) -> Field[Any, Any]:
+        if field := find_version_field(instance, self.version_field):
+            return field
         raise ImproperlyConfigured(
             f"{type(self).__name__}.version_field is {self.version_field!r}. It must name a field of "
             f"{type(instance).__name__} that always has an integer, such as PositiveIntegerField(default=1)."
         )
-
-    def _tag_of(self, instance: Model) -> str:
-        return f'"{self._find_version_field(instance).value_from_object(instance)}"'
 
     def _make_conditional(self, handler: Callable[..., Response]) -> Callable[..., Response]:
         @wraps(handler)
@@ -127,38 +147,56 @@ class PreconditionMixin(_Base):
         return conditional
 
     def _change(self, handle: Callable[[], Response]) -> Response:
-        wanted, unwanted = _read_tags(self.request, "If-Match"), _read_tags(self.request, "If-None-Match")
+        wanted, unwanted = read_versions(self.request, "If-Match"), read_versions(self.request, "If-None-Match")
         if self.create_by_put and self.request.method == "PUT" and unwanted == {"*"} and wanted is None:
             return self._create()
-        alias = write_alias(self)
-        # The queryset may lock, which needs a transaction. Not the next one: SQLite lets it wait for other writers only
-        # if it begins with a write.
-        with transaction.atomic(using=alias):
-            instance = self.get_object()
-        present = {"*", self._tag_of(instance)}
+        get_queryset = self.get_queryset
+        alias = write_alias(self) if has_queryset(self) else None
+        with _replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
+            # The queryset may lock, which needs a transaction. Not the next one: SQLite lets it wait for other writers
+            # only if it begins with a write.
+            with transaction.atomic(using=alias):
+                instance = self.get_object()
+            alias = alias or router.db_for_write(type(instance), instance=instance)
+            with transaction.atomic(using=alias):
+                try:
+                    version = LockedVersion(instance, self._require_version_field(instance), alias)
+                except ObjectDoesNotExist:
+                    raise PreconditionFailed from None
+                self._check_preconditions(version.original, wanted, unwanted)
+                return self._run_handler(handle, version, alias)
+
+    def _check_preconditions(self, version: int, wanted: set[str] | None, unwanted: set[str] | None) -> None:
+        present = {"*", str(version)}
         if wanted is not None and not wanted & present:
             raise PreconditionFailed
         if unwanted and unwanted & present:
             raise PreconditionFailed(_EXISTS)
         if wanted is None and self.precondition_required:
             raise PreconditionRequired
-        with transaction.atomic(using=alias):
-            self._raise_version(instance, alias, only_if_unchanged=bool(unwanted) or wanted not in (None, {"*"}))
-            response = handle()
-            if response.status_code >= 400:
-                transaction.set_rollback(True, using=alias)
-            return response
 
-    def _raise_version(self, instance: Model, alias: str, *, only_if_unchanged: bool) -> None:
-        """Compare, raise and lock in one statement, so that only one of the writers who have read a version passes."""
-        field = self._find_version_field(instance)
-        # Through a child of the field's model, Django would compare in one statement and write in another.
-        row = field.model._base_manager.using(alias).filter(pk=field.model._meta.pk.value_from_object(instance))
-        if only_if_unchanged:
-            row = row.filter(**{field.name: field.value_from_object(instance)})
-        if not row.update(**{field.name: F(field.name) + 1}):
-            raise PreconditionFailed
-        instance.refresh_from_db(using=alias)  # get_object() may return it again, as it does request.user.
+    def _run_handler(self, handle: Callable[[], Response], version: LockedVersion, alias: str) -> Response:
+        version.begin_change()
+        get_object = self.get_object  # An override may read from a replica or a cache.
+        with _replace_method(self, "get_object", lambda *a, **kw: version.update_instance(get_object(*a, **kw))):
+            response = handle()
+        if response.status_code >= 400:
+            transaction.set_rollback(True, using=alias)
+        if not transaction.get_rollback(using=alias):
+            version.finish_change()
+            self._show_stored_version(response, version)
+            self._has_changed = True
+        return response
+
+    def _show_stored_version(self, response: Response, version: LockedVersion) -> None:
+        """Correct the response if the row has another version than the handler knew, for example from a trigger."""
+        instance = self._find_shown_instance(response)
+        if not version.is_of(instance):
+            return
+        setattr(instance, self.version_field, version.current)
+        for name, field in getattr(find_serializer(response), "fields", {}).items():
+            if field.source == self.version_field and isinstance(response.data.get(name), int):
+                response.data[name] = version.current
 
     def _check_may_add(self) -> None:
         """Who may change need not be allowed to add. ``get_permissions()`` may go by the method or by the action."""
@@ -168,34 +206,41 @@ class PreconditionMixin(_Base):
 
     def _create(self) -> Response:
         self._check_may_add()
-        model, alias = self.get_queryset().model, write_alias(self)
-        chosen = self._read_chosen_id(model)
-        taken = model._base_manager.using(alias).filter(**chosen)  # also by an object that this caller cannot see
+        fields, alias = find_id_fields(self.get_queryset().model, self.lookup_field), write_alias(self)
+        field = fields[-1]
+        chosen = self._read_chosen_id(field)
+        # This includes objects that the caller cannot see, and those of a parent model and its other children.
+        taken = field.model._base_manager.using(alias).filter(**{field.attname: chosen})
         if taken.exists():
             raise PreconditionFailed(_EXISTS)
         serializer = self.get_serializer(data=self.request.data)
         try:
             serializer.is_valid(raise_exception=True)
-            serializer.validated_data.update(chosen)
-            with transaction.atomic(using=alias):
+            serializer.validated_data.update({each.attname: chosen for each in fields})
+            with refuse_overwriting(field.model, alias):
                 getattr(self, "perform_create", type(serializer).save)(serializer)
         except (IntegrityError, ValidationError):
             if taken.exists():
                 raise PreconditionFailed(_EXISTS) from None
             raise
+        self._has_changed = True
         return Response(serializer.data, status=201)
 
-    def _read_chosen_id(self, model: Any) -> dict[str, Any]:
-        field = model._meta.pk if self.lookup_field == "pk" else model._meta.get_field(self.lookup_field)
+    def _read_chosen_id(self, field: Field[Any, Any]) -> Any:
         if not field.unique:
             raise ImproperlyConfigured(f"{type(self).__name__}.create_by_put needs a lookup_field with unique=True.")
         try:
-            return {field.attname: field.clean(self.kwargs[lookup_argument(self)], None)}
+            return field.clean(self.kwargs[lookup_argument(self)], None)
         except InvalidValue as error:
             raise ValidationError({field.name: error.messages}) from error
 
 
-def _read_tags(request: Request, header: str) -> set[str] | None:
-    """Return the tags in a header, or None. Compression makes a tag weak, and it still names the same version."""
-    value = request.headers.get(header)
-    return None if value is None else {tag.removeprefix("W/") for tag in parse_etags(value)}
+@contextmanager
+def _replace_method(view: object, name: str, replacement: Callable[..., Any]) -> Iterator[None]:
+    """Replace a method on the instance. A method of the mixin would be skipped by overrides without ``super()``."""
+    original = getattr(view, name)
+    setattr(view, name, replacement)
+    try:
+        yield
+    finally:
+        setattr(view, name, original)

@@ -9,15 +9,19 @@ from django.contrib.auth.models import Permission
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection
 from django.urls import path
+from rest_framework.decorators import action
 from rest_framework.generics import UpdateAPIView
 from rest_framework.permissions import DjangoModelPermissions, IsAdminUser
 from rest_framework.response import Response
+from rest_framework.routers import SimpleRouter
+from rest_framework.viewsets import ModelViewSet
 
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 from tests.support.accounts import Accounts, AccountSerializer, routes, serve
 from tests.support.crowds import Crowd
+from tests.support.recipes import run_recipe
 
 pytestmark = pytest.mark.wide
 
@@ -44,7 +48,8 @@ def stored(pk):
 
 def test_an_object_has_a_tag_and_a_list_has_none(api, account):
     send = api()
-    assert send("get", account.pk)["ETag"] == send("post")["ETag"] == '"1"'
+    assert send("get", account.pk)["ETag"].startswith('"1-')
+    assert send("post")["ETag"] == '"1"'
     assert "ETag" not in send("get")
 
 
@@ -74,8 +79,63 @@ def test_a_tag_that_gzip_has_made_weak_matches(api, account, settings):
     Account.objects.update(name="€" * 100)
     send = api()
     tag = send("get", account.pk, accept_encoding="gzip")["ETag"]
-    assert tag == 'W/"1"'
+    assert tag.startswith('W/"1-')
     assert [send("put", account.pk, key=key, if_match=tag).status_code for key in "ab"] == [200, 412]
+
+
+@pytest.mark.parametrize("form", ['"{}-gzip"', 'W/"{}-br"', '"{}-9f2c-zstd"', '"{};gzip"'])
+def test_a_tag_with_the_suffix_of_a_proxy_matches_only_its_version(api, account, form):
+    Account.objects.update(version=2)
+    send = partial(api(), "patch", account.pk)
+    assert [send(if_match=form.format(version)).status_code for version in (1, 22, 2)] == [412, 412, 200]
+
+
+@pytest.fixture
+def me(settings, mixins):
+    """Send a request to the action of the guide, as the owner of an account."""
+    settings.MIDDLEWARE = ["django.middleware.http.ConditionalGetMiddleware"]
+    bases = {"PreconditionMixin": type("Mixins", mixins, {}), "ModelViewSet": ModelViewSet}
+    recipe = run_recipe("preconditions.md", "def me(", Profile=Account, ProfileSerializer=AccountSerializer, **bases)
+    router = SimpleRouter()
+    router.register("accounts", recipe.ProfileViewSet)
+
+    def send(account, method, **headers):
+        account.owner.profile = Account.objects.get(pk=account.pk)
+        return serve(settings, account.owner, router.urls)(method, "me", **headers)
+
+    return send
+
+
+def test_an_extra_action_sends_the_tag_that_its_change_needs(me, account):
+    tag = me(account, "get")["ETag"]
+    assert me(account, "patch").status_code == 428
+    assert me(account, "patch", if_match=tag)["ETag"] == '"2"'
+    assert me(account, "patch", key="two", if_match=tag).status_code == 412
+
+
+def test_an_extra_action_may_show_an_object_without_a_version(api, account):
+    @action(detail=False)
+    def permission(view, request):
+        return Response(view.get_serializer(Permission(name="any")).data)
+
+    response = api(permission=permission)("get", "permission")
+    assert (response.status_code, response.get("ETag")) == (200, None)
+
+
+def test_only_the_same_body_of_the_same_object_gets_304(me, account):
+    tag = me(account, "get")["ETag"]
+    assert tag.startswith('"1-')  # It is the tag of the mixin, and not one that the middleware has made.
+    revalidate = partial(me, method="get", if_none_match=tag)
+    assert revalidate(account).status_code == 304
+    assert revalidate(AccountFactory(name="old")).status_code == 200
+    assert revalidate(account, accept="application/json; indent=2").status_code == 200
+    assert revalidate(account, if_none_match='"1"').status_code == 200
+    Account.objects.update(name="same version")
+    assert revalidate(account).status_code == 200
+
+
+def test_a_get_may_name_the_bare_version_in_if_match(me, account):
+    assert [me(account, "get", if_match=tag).status_code for tag in ('"1"', '"2"')] == [200, 412]
 
 
 def test_a_generic_view_that_is_no_viewset_checks_the_tag(settings, mixins, account):

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
+from django.core.exceptions import FieldDoesNotExist
+from django.db.models import AutoField
 from rest_framework.permissions import AllowAny, BasePermission
 from rest_framework.views import APIView
 
 from ...conf import current
 from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ...drf.chosen_ids import find_id_fields
 from ...drf.hooks import overrides
 from ...drf.mixin import IdempotencyMixin
 from ...drf.policies import Mark, find_called, find_marks, mark_of
+from ...drf.preconditions import PreconditionMixin
 from ...http.layers import dotted_path, layers_of, own_attribute
 from ...http.validation import find_access_decorator, find_inherited, mentions
 from ...internals.rest_framework import evaluate_permission
@@ -85,6 +90,31 @@ def _find_declared(view: ViewInUse) -> list[Protection]:
 def has_policy_hook(view: ViewInUse) -> bool:
     """Return ``True`` if the view chooses the policy for each request, ``False`` otherwise."""
     return _has_mixin(view) and overrides(view.cls, "get_idempotency_policy")
+
+
+def find_precondition_headers(view: ViewInUse) -> list[str]:
+    """Return the headers that clients send to the ``PreconditionMixin`` of a view."""
+    if _creates_by_put(view):
+        return ["If-Match", "If-None-Match"]
+    return ["If-Match"] if _has_preconditions(view) else []
+
+
+def lets_clients_choose_automatic_id(view: ViewInUse) -> bool:
+    """Return ``True`` if ``create_by_put`` writes a field that the database numbers, ``False`` otherwise."""
+    for model, _ in _find_models(view) if _creates_by_put(view) else ():
+        with suppress(FieldDoesNotExist):
+            if isinstance(find_id_fields(model, _read_attribute(view, "lookup_field"))[-1], AutoField):
+                return True
+    return False
+
+
+def _has_preconditions(view: ViewInUse) -> bool:
+    return _is_api_view(view.cls) and issubclass(view.cls, PreconditionMixin)
+
+
+def _creates_by_put(view: ViewInUse) -> bool:
+    is_enabled = _has_preconditions(view) and bool(_read_attribute(view, "create_by_put"))
+    return is_enabled and any(method == "PUT" for method, *_ in find_handlers(view))
 
 
 def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:

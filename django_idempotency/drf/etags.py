@@ -1,0 +1,42 @@
+"""Write the version of an object into ``ETag``, and read it from the tags that clients send back."""
+
+from __future__ import annotations
+
+import re
+from secrets import token_hex
+
+from django.db.models import Model
+from django.http import HttpResponse
+from django.http.response import HttpResponseBase
+from django.template.response import SimpleTemplateResponse
+from django.utils.crypto import salted_hmac
+from django.utils.http import parse_etags
+from rest_framework.request import Request
+
+# Compression makes a tag weak, or appends the encoding to it. The tag still names the same version.
+_TAG = re.compile(r'(?:W/)?"(?P<version>-?[0-9]+)(?:[-;].*)?"')
+
+
+def read_versions(request: Request, header: str) -> set[str] | None:
+    """Return the versions that a header names, ``{"*"}`` for any version, or None if the header is missing."""
+    if (value := request.headers.get(header)) is None:
+        return None
+    return {match["version"] if (match := _TAG.fullmatch(tag)) else tag for tag in parse_etags(value)}
+
+
+def set_cacheable_etag(response: HttpResponseBase, instance: Model, version: int) -> None:
+    """Tag a response with the version and a digest, because one URL can show many objects and bodies of one version."""
+    # A random tag matches no other response. It stays if the body is never known, as that of a stream.
+    random_tag = response["ETag"] = f'"{version}-{token_hex(16)}"'
+
+    def set_digest(rendered: HttpResponse) -> None:
+        if rendered.get("ETag") == random_tag:  # The project may have set its own tag meanwhile.
+            subject = f"{type(instance).__name__} {instance.pk} {rendered.get('Content-Type')}\n".encode()
+            # The secret keeps clients from guessing a primary key that the body does not show.
+            digest = salted_hmac("django_idempotency.etag", subject + rendered.content, algorithm="sha256")
+            rendered["ETag"] = f'"{version}-{digest.hexdigest()[:32]}"'
+
+    if isinstance(response, SimpleTemplateResponse):
+        response.add_post_render_callback(set_digest)
+    elif isinstance(response, HttpResponse):
+        set_digest(response)

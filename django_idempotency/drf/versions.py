@@ -1,0 +1,73 @@
+"""Lock, read and raise the version of a row, in the database that the row is written to."""
+
+# ruff: noqa: SLF001 - Django documents these attributes of models.
+from __future__ import annotations
+
+from typing import Any
+
+from django.db import connections
+from django.db.models import Field, IntegerField, Model
+
+
+def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:
+    """Return the field of that name if it always has an integer, or None."""
+    for field in instance._meta.get_fields():
+        if field.name == name and isinstance(field, Field) and not field.null:
+            # The fields of django-concurrency have integer columns, but do not inherit from IntegerField.
+            is_integer = isinstance(field, IntegerField) or field.get_internal_type().endswith("IntegerField")
+            return field if is_integer else None
+    return None
+
+
+class LockedVersion:
+    """The version of a row during one change. Creating it locks the row until the transaction ends.
+
+    :raises ObjectDoesNotExist: the row has been deleted.
+    """
+
+    def __init__(self, instance: Model, field: Field[Any, Any], alias: str) -> None:
+        self._instance, self._field, self._alias = instance, field, alias
+        self._pk = field.model._meta.pk.value_from_object(instance)
+        self._row = field.model._base_manager.using(alias).filter(pk=self._pk).order_by("pk")
+        features = connections[alias].features
+        if not features.has_select_for_update:
+            # SQLite locks the database for any UPDATE. This one matches no row, so it fires no trigger.
+            self._row.filter(**{field.name: None}).update(**{field.name: 0})
+        locked = self._row.select_for_update(no_key=features.has_select_for_no_key_update)
+        self._stored = locked.values_list(field.name, flat=True)
+        self.original: int = self._stored.get()
+        self.current = self.original
+
+    def begin_change(self) -> None:
+        """Raise the version, so that the handler saves and shows the new one."""
+        if self._field.value_from_object(self._instance) != self.original:
+            self._instance.refresh_from_db(using=self._alias)
+        if isinstance(self._field, IntegerField):  # The fields of django-concurrency raise it in save().
+            self._raise()
+        self.update_instance(self._instance)  # The handler may reach it without get_object(), as request.user.
+
+    def update_instance(self, instance: Model) -> Model:
+        """Give an instance the current version. Reload it only if it is stale, since saving it would undo a change."""
+        if self.is_of(instance) and isinstance(loaded := self._field.value_from_object(instance), int):
+            if loaded < self.original:
+                instance.refresh_from_db(using=self._alias)
+            elif loaded == self.original:
+                setattr(instance, self._field.attname, self.current)
+        return instance
+
+    def finish_change(self) -> None:
+        """Read what the model or a trigger has stored, and raise it if the handler has left or saved an old version."""
+        if (stored := self._stored.first()) is not None:
+            self.current = stored
+            if stored <= self.original:
+                self._raise()
+            setattr(self._instance, self._field.attname, self.current)
+
+    def is_of(self, instance: object) -> bool:
+        """Return ``True`` for an instance of the locked row, ``False`` otherwise."""
+        model = self._field.model
+        return isinstance(instance, model) and model._meta.pk.value_from_object(instance) == self._pk
+
+    def _raise(self) -> None:
+        self._row.update(**{self._field.name: self.original + 1})
+        self.current = self._stored.get()  # A trigger may have stored another number.

@@ -1,0 +1,63 @@
+"""Models that exist for one test, and views with preconditions for them."""
+
+import pytest
+from django.contrib.auth.models import User
+from django.db import connection, models
+from django.test.utils import isolate_apps
+from rest_framework.routers import SimpleRouter
+from rest_framework.serializers import ModelSerializer
+from rest_framework.viewsets import ModelViewSet
+
+from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
+
+from .accounts import serve
+
+
+def serializer_of(model):
+    meta = type("Meta", (), {"model": model, "fields": ["name", "note", "version"]})
+    return type("Serializer", (ModelSerializer,), {"Meta": meta})
+
+
+@pytest.fixture
+def make_model(committed):
+    def make(name="Order", base=models.Model, **attributes):
+        if base is models.Model:
+            texts = {each: models.CharField(max_length=20, default="old") for each in ("name", "note")}
+            attributes = {**texts, "version": models.PositiveIntegerField(default=1), **attributes}
+        meta = type("Meta", (), {"app_label": "versioned"})
+        made.append(type(name, (base,), {"__module__": __name__, "Meta": meta, **attributes}))
+        with connection.schema_editor() as editor:
+            editor.create_model(made[-1])
+        return made[-1]
+
+    made = []
+    with isolate_apps():
+        yield make
+    with connection.schema_editor() as editor:
+        for model in reversed(made):
+            editor.delete_model(model)
+
+
+@pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])
+def serve_model(request, settings):
+    def serve_model(model, **attributes):
+        attributes = {"queryset": model.objects.all(), "serializer_class": serializer_of(model), **attributes}
+        router = SimpleRouter()
+        router.register(
+            "accounts", type("Orders", (*request.param, PreconditionMixin, ModelViewSet), attributes), "order"
+        )
+        return serve(settings, User(pk=1), router.urls)
+
+    settings.IDEMPOTENCY = {"METHODS": ["POST", "PUT", "PATCH", "DELETE"]}
+    return serve_model
+
+
+def assert_each_tag_passes_once(send, order):
+    """Change the order twice, each time with the tag of the last response."""
+    tag = send("get", order.pk)["ETag"]
+    for name in "ab":
+        response = send("patch", order.pk, {"name": name}, key=name, if_match=tag)
+        assert (response.status_code, send("patch", order.pk, key="stale", if_match=tag).status_code) == (200, 412)
+        order.refresh_from_db()
+        tag = response["ETag"]
+        assert (order.name, tag, response.json()["version"]) == (name, f'"{order.version}"', order.version)
