@@ -1,4 +1,7 @@
-"""Celery has no public way to retry without counting, to refuse an annotation, or to tell why a process exits."""
+"""Celery has no public way to retry without counting, to refuse an annotation, or to tell why a process exits.
+
+Nor can it build a message without sending it, which the outbox needs.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,9 @@ from typing import Any
 
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import WorkerShutdown, WorkerTerminate
+from kombu.common import Broadcast
+from kombu.entity import Exchange, Queue, binding
+from kombu.messaging import Producer
 
 
 class HookedTask(DjangoTask):  # type: ignore[misc]
@@ -44,3 +50,78 @@ def is_shutdown(error: BaseException) -> bool:
     """Return ``True`` if the worker is ending. After a signal, its pool exits with that number minus 256."""
     code = getattr(error, "code", None)
     return isinstance(error, WorkerShutdown | WorkerTerminate) or code in range(-255, -191)
+
+
+class _Ignoring(int):
+    """A true value for ``ignore_result`` that can be told from a ``True`` that the project has set."""
+
+
+class RecordingProducer(Producer):
+    """Keeps what Celery publishes for a task. It never connects."""
+
+    def __init__(self, task: Any) -> None:
+        super().__init__(task.app.connection_for_write(), auto_declare=False)  # type: ignore[no-untyped-call]
+        self.published: list[dict[str, Any]] = []
+        self._task = task
+        self._ignore_result = task.ignore_result
+
+    def apply_async(self, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> None:
+        # Unless the result is ignored, Celery subscribes to it. An outage of Redis would then fail the transaction.
+        self._ignore_result = options.get("ignore_result", self._ignore_result)
+        self._task.apply_async(args, kwargs, **options | {"producer": self, "ignore_result": _Ignoring(1)})
+
+    def publish(self, body: Any, **arguments: Any) -> None:  # type: ignore[override]
+        headers = dict(arguments["headers"])
+        if isinstance(headers.get("ignore_result"), _Ignoring):
+            headers["ignore_result"] = self._ignore_result
+        self.published.append(arguments | {"body": body, "headers": headers})
+
+
+_ENTITIES: dict[str, Any] = {"queue": Queue, "exchange": Exchange, "binding": binding}
+
+
+def describe_entity(entity: Any) -> dict[str, Any]:
+    """Return a queue, an exchange or a binding as plain values. ``Queue.from_dict()`` cannot read ``as_dict()``."""
+    described = _convert_parts(entity.as_dict(), describe_entity)
+    return described | {"entity": next(name for name, cls in _ENTITIES.items() if isinstance(entity, cls))}
+
+
+def restore_entity(described: dict[str, Any]) -> Any:
+    attributes = _convert_parts(described, restore_entity)
+    return _ENTITIES[attributes.pop("entity")](**attributes)
+
+
+def _convert_parts(attributes: dict[str, Any], convert: Callable[[Any], Any]) -> dict[str, Any]:
+    converted = {name: value for name, value in attributes.items() if value is not None}
+    if not isinstance(converted.get("exchange", ""), str):
+        converted["exchange"] = convert(converted["exchange"])
+    if "bindings" in converted:
+        converted["bindings"] = [convert(each) for each in converted["bindings"]]
+    return converted
+
+
+def needs_queue(app: Any, exchange: str, routing_key: str) -> bool:
+    """Return ``False`` for events and broadcasts, which are meant only for those who listen at that moment."""
+    if routing_key == "task.sent":
+        return False
+    queues: list[Any] = [each for each in list(app.amqp.queues.values()) if isinstance(each, Broadcast)]
+    return all(each.exchange.name != exchange for each in queues)
+
+
+def redis_would_drop(producer: Any, exchange: str, routing_key: str) -> bool:
+    """Return ``True`` if no queue is bound. For Redis, kombu routes by itself and ignores ``mandatory``."""
+    if not exchange or producer.connection.transport.driver_type != "redis":
+        return False
+    return not producer.channel._lookup(exchange, routing_key)
+
+
+_DELAY_EXCHANGE, _DELAY_BITS = "celery_delayed_27", 28
+
+
+def shorten_delay(exchange: str, routing_key: str, seconds: float) -> str:
+    """Return the routing key for a message that is late. For quorum queues, it begins with the countdown in binary."""
+    if exchange != _DELAY_EXCHANGE:
+        return routing_key
+    *bits, destination = routing_key.split(".", _DELAY_BITS)
+    left = max(1, int("".join(bits), 2) - int(seconds))
+    return ".".join([*f"{left:0{_DELAY_BITS}b}", destination])

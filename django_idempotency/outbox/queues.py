@@ -12,11 +12,20 @@ from importlib import import_module
 from inspect import Signature, getattr_static
 from typing import Any
 
+from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from ..core.arguments import signature_of
 
-_CELERY, _DJANGO = "celery", "django"
+_DJANGO = "django"
+_CELERY_CALL = "celery"
+"""The arguments of a task that has no message: it is eager, or version 0.2 has staged it."""
+_CELERY_MESSAGE = "celery-message"
+"""Version 0.2 takes any unknown kind for ``django.tasks``. It keeps these rows, because they have no "run_after"."""
+
+# They need no broker, and in another thread the last one would need its own connection to the database.
+# By their names, because the backport has classes of its own.
+_LOCAL_BACKENDS = ("ImmediateBackend", "DummyBackend", "DatabaseBackend")
 
 _SOCKET_TIMEOUT = 10.0
 _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}
@@ -31,12 +40,18 @@ class BrokerUnreachable(Exception):
     """The broker refuses connections, or does not answer."""
 
 
+class _NothingPublished(Exception):
+    """The class or the app of a task has dropped its message, or sends it in another way."""
+
+
 @dataclass(frozen=True)
 class Message:
     send: Callable[[Producers], object]
     """Returns when the queue has confirmed it."""
     broker: object
-    """Identifies where it goes. ``None`` if it stays in this process, as an eager task does."""
+    """Identifies where it goes. ``None`` if the calling thread sends it, as it does an eager task."""
+    propagates: bool = False
+    """Whether the code that has committed gets the error of the task."""
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
@@ -46,9 +61,14 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
     """
     try:
         if hasattr(task, "apply_async"):
-            return _CELERY, *_pack_celery(task, args, kwargs, staged_id)
+            return _pack_celery(task, args, kwargs, staged_id)
         if hasattr(task, "enqueue"):
             return _DJANGO, *_pack_django(task, args, kwargs, staged_id)
+    except _NothingPublished:
+        raise TypeError(
+            f"The task {task.name} cannot be staged: its apply_async() has published nothing to the producer that it "
+            "was given. Use a base class that passes on each call with all its options. To skip duplicates, use @once."
+        ) from None
     except (ImportError, RecursionError, TypeError, ValueError) as error:
         raise TypeError(
             f"The task {task.name} cannot be staged: {error}. Define it at the top of a module, and pass what its "
@@ -58,7 +78,13 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
 
 
 def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message:
-    return _unpack_celery(name, packed, staged_id) if kind == _CELERY else _unpack_django(name, packed)
+    if kind == _CELERY_MESSAGE:
+        return _unpack_celery_message(name, packed)
+    if kind == _CELERY_CALL:
+        return _unpack_celery_call(name, packed, staged_id)
+    if kind == _DJANGO:
+        return _unpack_django(name, packed)
+    raise NotImplementedError(f"A later version has staged this task as {kind!r}.")
 
 
 def _complete(
@@ -91,16 +117,14 @@ def _unpack_django(name: str, packed: bytes) -> Message:
     call = json.loads(packed)
     run_after = call["run_after"] and datetime.fromisoformat(call["run_after"])
     task = import_string(name).using(**call["options"], run_after=run_after)
-    # By their names, because the backport has classes of its own.
-    is_local = any(each.__name__ in ("ImmediateBackend", "DummyBackend") for each in type(task.get_backend()).__mro__)
+    is_local = any(each.__name__ in _LOCAL_BACKENDS for each in type(task.get_backend()).__mro__)
     return Message(lambda _: task.enqueue(*call["args"], **call["kwargs"]), None if is_local else task.backend)
 
 
 # --- Celery ---
 
 
-def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, bytes]:
-    from kombu import serialization
+def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
     from kombu.exceptions import EncodeError, SerializerNotInstalled
     from kombu.utils.json import dumps
 
@@ -117,10 +141,31 @@ def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], stage
     run = getattr_static(task.__class__, "run").__get__(task, task.__class__)
     kwargs = _complete(signature_of(run), args, kwargs, staged_id, check=task.typing)
     try:
-        serialization.dumps((args, kwargs), options.get("serializer", task.serializer))  # type: ignore[no-untyped-call]
+        # A test that has put a mock in the place of apply_async() expects the call after the COMMIT.
+        if task.app.conf.task_always_eager or hasattr(task.apply_async, "assert_called"):
+            kind, content = _CELERY_CALL, _describe_call(task, args, kwargs, options)
+        else:
+            kind, content = _CELERY_MESSAGE, _describe_message(task, args, kwargs, options | {"task_id": staged_id})
     except (EncodeError, SerializerNotInstalled) as error:
         raise TypeError(str(error)) from error
-    return task.name, dumps({"path": path, "args": args, "kwargs": kwargs, "options": options}).encode()  # type: ignore[no-untyped-call]
+    return kind, task.name, dumps({"path": path} | content).encode()  # type: ignore[no-untyped-call]
+
+
+def _describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    from kombu import serialization
+
+    serializer = options.get("serializer", task.serializer)
+    body = serialization.dumps((args, kwargs), serializer)  # type: ignore[no-untyped-call]
+    return {"options": options} | ({"args": args, "kwargs": kwargs} if serializer == "json" else {"body": body})
+
+
+def _describe_message(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    from .celery_messages import capture
+
+    publications = capture(task, args, kwargs, options)
+    if not publications:
+        raise _NothingPublished
+    return {"publications": publications}
 
 
 def _find_celery_task(name: str, module: str, attribute: str) -> Any:
@@ -137,33 +182,60 @@ def _find_celery_task(name: str, module: str, attribute: str) -> Any:
     return current_app.tasks[name]
 
 
-def _unpack_celery(name: str, packed: bytes, staged_id: str) -> Message:
+def _unpack_celery_message(name: str, packed: bytes) -> Message:
     from kombu.utils.json import loads
+
+    content = loads(packed)  # type: ignore[no-untyped-call]
+    app = _find_celery_task(name, *content["path"]).app
+    if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
+        raise ImproperlyConfigured("The task was staged for a broker, but this process has task_always_eager.")
+    return Message(partial(_publish, app, content["publications"]), app)
+
+
+def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message:
+    from kombu.utils.json import loads
+
+    from .celery_messages import capture
 
     call = loads(packed)  # type: ignore[no-untyped-call]
     task = _find_celery_task(name, *call["path"])
-    args, kwargs, options = call["args"], call["kwargs"], call["options"] | {"task_id": staged_id}
-    app = task.app
+    args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
+    app, options = task.app, call["options"] | {"task_id": staged_id}
     if app.conf.task_always_eager:
-        return Message(lambda _: task.apply(args, kwargs, throw=True, **options), None)
-    return Message(partial(_publish, app, partial(task.apply_async, args, kwargs, **options)), app)
+        options["throw"] = True  # A task that fails is kept, whether its error propagates or not.
+        return Message(lambda _: task.apply_async(args, kwargs, **options), None, app.conf.task_eager_propagates)
+    return Message(lambda producers: _publish(app, capture(task, args, kwargs, options), producers), app)
 
 
-def _publish(app: Any, apply_async: Callable[..., object], producers: Producers) -> None:
+def _decode_arguments(task: Any, content_type: str, encoding: str, body: bytes | str) -> Any:
+    from kombu.serialization import loads, prepare_accept_content
+
+    # A row must not bring pickle into a project that does not use it.
+    accepted = prepare_accept_content([task.serializer, *task.app.conf.accept_content])  # type: ignore[no-untyped-call]
+    return loads(body, content_type, encoding, accept=accepted)  # type: ignore[no-untyped-call]
+
+
+def _publish(app: Any, publications: list[dict[str, Any]], producers: Producers) -> None:
+    from .celery_messages import publish
+
     was_connected = app in producers
     if not was_connected:
         producers[app] = _connect(app)
     try:
-        apply_async(producer=producers[app], retry=False, confirm_timeout=_SOCKET_TIMEOUT)
+        for publication in publications:
+            publish(producers[app], publication, _SOCKET_TIMEOUT)
     except Exception:
         producers.pop(app).connection.collect()
         if not was_connected:
             raise
-        _publish(app, apply_async, producers)  # The broker may have closed a connection that was idle.
+        # The broker may have closed a connection that was idle. A new one also declares a deleted queue again.
+        _publish(app, publications, producers)
 
 
 def _connect(app: Any) -> Any:
     """Return a producer on a new connection. Those of Celery's pool may lack confirmations and time limits."""
+    from .celery_messages import raise_unroutable
+
     connection = app.connection_for_write()
     connection.transport_options.update({"amqp": _AMQP, "redis": _REDIS}.get(connection.transport.driver_type, {}))
     try:
@@ -171,4 +243,5 @@ def _connect(app: Any) -> Any:
     except Exception as error:
         connection.collect()
         raise BrokerUnreachable from error
-    return app.amqp.Producer(connection, auto_declare=False)
+    on_return = raise_unroutable if connection.transport.driver_type == "amqp" else None
+    return app.amqp.Producer(connection, auto_declare=False, on_return=on_return)

@@ -6,18 +6,21 @@ import logging
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
+from uuid import UUID
 
 from django.db import connections
 
 from ..core.errors import OutcomeUnknown
+from ..core.processes import per_process
 from ..encryption import decrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage import staged_tasks
 from ..storage.errors import error_class
 from ..storage.standbys import require_replicated
+from .background import BackgroundSender
 from .queues import BrokerUnreachable, Message, unpack
 from .tenants import send_in_schemas
 from .threads import send_within, try_to_send
@@ -25,6 +28,9 @@ from .threads import send_within, try_to_send
 logger = logging.getLogger("django_idempotency")
 
 _BATCH_SECONDS = 10.0
+
+_FOREGROUND_SECONDS = 0.2
+"""After this time, the other tasks of a COMMIT go out in the background. That takes a connection to the database."""
 
 _AVOID_SECONDS = 10.0
 _avoided_until: dict[object, float] = {}
@@ -35,15 +41,17 @@ Attempts = dict[StagedTask, Exception | None]
 
 @dataclass
 class Patience:
-    """How much longer the tasks of one COMMIT may hold the response."""
+    """How long the tasks of one COMMIT may hold the response."""
 
     seconds: float = 1.0
+    spent: float = 0.0
     is_replicated: bool | None = None
     """None until the first task has waited for the standby."""
 
 
 def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
-    """Try to send a task. This raises nothing, because its effect is committed."""
+    """Try to send a task. Its effect is committed, so this raises only what ``task_eager_propagates`` asks for."""
+    propagated = None
     try:
         if patience.is_replicated is None:
             patience.is_replicated = _is_replicated(alias)
@@ -52,16 +60,23 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
         message, began = _read(row), time.monotonic()
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
         if message.broker is None or connections[alias].in_atomic_block:
-            _record(alias, {row: try_to_send(message, {})})
-        elif patience.seconds > 0 and began >= _avoided_until.get(message.broker, 0):
-            # The last of many tasks needs some time too, or a sound broker would be taken for unreachable.
-            [error] = send_within(max(patience.seconds, 0.2), [message])
+            error = try_to_send(message, {})
+            propagated = error if message.propagates else None
+            _record(alias, {row: error})
+        elif began < _avoided_until.get(message.broker, 0):
+            return
+        elif patience.spent >= _FOREGROUND_SECONDS:
+            _background().add(alias, row.pk)
+        else:
+            [error] = send_within(patience.seconds - patience.spent, [message])
             if isinstance(error, BrokerUnreachable):
                 _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
             _record(alias, {row: error})
-            patience.seconds -= time.monotonic() - began
+            patience.spent += time.monotonic() - began
     except Exception as failure:  # noqa: BLE001
         logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
+    if propagated is not None:
+        raise propagated
 
 
 def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
@@ -69,11 +84,24 @@ def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> 
 
     :param should_stop: asked after each batch.
     """
+    return _send_rows(alias, should_stop=should_stop) if staged_tasks.has_any(alias) else Counter()
+
+
+def _send_own(alias: str, ids: Sequence[UUID]) -> None:
+    """Send tasks that this process has staged. It takes them as a sweeper does, so that none sends them as well."""
+    for start in range(0, len(ids), staged_tasks.BATCH):
+        _send_rows(alias, own=ids[start : start + staged_tasks.BATCH])
+
+
+_background = per_process(partial(BackgroundSender, _send_own))
+
+
+def _send_rows(
+    alias: str, *, own: Sequence[UUID] = (), should_stop: Callable[[], bool] = lambda: False
+) -> Counter[str]:
     counted: Counter[str] = Counter()
     unreachable: set[str] = set()
-    if not staged_tasks.has_any(alias):
-        return counted
-    while rows := staged_tasks.take_due(alias, without=unreachable):
+    while rows := staged_tasks.take_due(alias, without=unreachable, own=own):
         if not _is_replicated(alias):
             staged_tasks.give_back(alias, rows)
             counted["tasks_kept"] += len(rows)
@@ -118,7 +146,7 @@ def _read(row: StagedTask) -> Message:
     staged_id = str(row.pk)
     schemas, _, call = decrypt(bytes(row.message), bound_to=staged_id).partition(b"\n")
     message = unpack(row.kind, row.name, call, staged_id)
-    return Message(partial(send_in_schemas, schemas, message.send), message.broker)
+    return replace(message, send=partial(send_in_schemas, schemas, message.send))
 
 
 def _record(alias: str, attempts: Attempts) -> None:

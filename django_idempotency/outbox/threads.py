@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from queue import Empty, SimpleQueue
+from queue import Empty, LifoQueue, SimpleQueue
 from threading import Event, Thread
 
 from django.db import connections
 
 from ..core.processes import per_process
 from .queues import BrokerUnreachable, Message, Producers
+
+_LINGER_SECONDS = 0.5
+"""A backend may keep its queue in a database. Its connection stays open for this long, for the next task."""
 
 
 @dataclass
@@ -20,8 +23,8 @@ class _Batch:
     over: Event = field(default_factory=Event)
 
 
-_idle = per_process(SimpleQueue[SimpleQueue[_Batch]])
-"""The inboxes of the threads that have nothing to do. They keep their connections to brokers."""
+_idle = per_process(LifoQueue[SimpleQueue[_Batch]])
+"""The inboxes of the threads that have nothing to do. They keep their connections, so the latest is used first."""
 
 
 def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception | None]:
@@ -53,11 +56,16 @@ def try_to_send(message: Message, producers: Producers) -> Exception | None:
 def _serve(inbox: SimpleQueue[_Batch]) -> None:
     producers: Producers = {}
     while True:
-        batch = inbox.get()
+        try:
+            batch = inbox.get(timeout=_LINGER_SECONDS)
+        except Empty:
+            connections.close_all()
+            batch = inbox.get()
         for message in batch.messages:
             batch.errors.append(try_to_send(message, producers))
             if batch.over.is_set() or isinstance(batch.errors[-1], BrokerUnreachable):
                 break
-        connections.close_all()  # A backend may keep its queue in a database.
+        if any(batch.errors):
+            connections.close_all()  # One of them may be broken.
         _idle().put(inbox)
         batch.over.set()

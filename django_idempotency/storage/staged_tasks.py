@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from uuid import UUID
 
 from django.db import connections, transaction
 from django.db.models import Count, F, Min, Q, QuerySet, Value
@@ -18,7 +19,7 @@ from .layouts import is_flat
 from .standbys import PRIMARY, primaries
 from .transactions import time_limit
 
-_BATCH = 200
+BATCH = 200
 
 # Seconds for which a task is left to the process that has staged it, and to a sweeper that has taken it.
 _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
@@ -46,16 +47,18 @@ def add(alias: str, row: StagedTask) -> None:
     StagedTask.objects.using(alias).bulk_create([row])
 
 
-def take_due(alias: str, *, without: Collection[str] = ()) -> list[StagedTask]:
+def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID] = ()) -> list[StagedTask]:
     """Return a batch of tasks, and hide it from other sweepers for a while.
 
     :param without: the names of tasks to leave.
+    :param own: take only these tasks, which the caller has staged, unless a sweeper has taken or tried them.
     """
-    due = StagedTask.objects.using(alias).filter(due_at__lte=Now()).exclude(name__in=without)
+    wanted = Q(pk__in=own, failures=0, due_at__lte=_in(_LEFT_TO_SENDER)) if own else Q(due_at__lte=Now())
+    due = StagedTask.objects.using(alias).filter(wanted).exclude(name__in=without)
     connection = connections[alias]
     due = due.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
     with transaction.atomic(using=alias):
-        rows: list[StagedTask] = list(due.select_for_update(skip_locked=True).order_by("due_at")[:_BATCH])
+        rows: list[StagedTask] = list(due.select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
         _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
     if rows and is_flat(alias):
         _ask_coordinator(alias)

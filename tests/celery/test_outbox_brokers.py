@@ -50,3 +50,11 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
     eventually(lambda: all(map(invoices.written, range(1, 5))), "all have an effect", within=30)
     assert [invoices.written(order) for order in range(5)] == [0, 1, 1, 1, 1]
     assert not StagedTask.objects.exists()
+
+
+def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed, broker):
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.celery_settings", "DATABASE_URL": url_of_tests()}
+    hurried = "import django_idempotency.outbox.sending as s; s._FOREGROUND_SECONDS = 0; place("
+    code = PLACE.format(1).replace("place(", hurried)
+    subprocess.run([sys.executable, "-c", code], env=os.environ | broker.environment | environment, check=True)
+    assert not StagedTask.objects.exists()

@@ -4,11 +4,13 @@ from contextlib import suppress
 from datetime import timedelta
 from io import StringIO
 from threading import Event
+from unittest.mock import patch
 from uuid import uuid4
 
 import django
 import pytest
 from celery import Celery, chain
+from celery.contrib.django.task import DjangoTask
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
 from django.urls import reverse
@@ -22,6 +24,7 @@ from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.operations import operation
 from django_idempotency.outbox import sending, stage
 from django_idempotency.outbox.sending import send_due
+from django_idempotency.storage import staged_tasks
 from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 
@@ -47,6 +50,20 @@ def unchecked_note(text, staged_id):
     delivered.append((text, staged_id))
 
 
+@app.task(shared=False, base=DjangoTask)
+def failing(text):
+    raise LookupError(text)
+
+
+@app.task(shared=False, serializer="pickle")
+def pickled_note(value):
+    delivered.append(value)
+
+
+@app.task(shared=False, apply_async=lambda *_, **__: None)
+def debounced(): ...
+
+
 if django.VERSION >= (6, 0):
     from django.tasks import task
 
@@ -57,7 +74,7 @@ if django.VERSION >= (6, 0):
 
 @pytest.fixture(autouse=True)
 def eager(monkeypatch):
-    app.conf.task_always_eager = True
+    app.conf.update(task_always_eager=True, task_eager_propagates=False)
     monkeypatch.setattr(sending, "_avoided_until", {})
     delivered.clear()
 
@@ -107,12 +124,11 @@ def test_a_transaction_on_a_database_without_keys_is_refused(any_alias, lab, set
         stage(note, "a")
 
 
-def test_a_sweep_sends_a_task_in_the_schema_where_it_was_staged(monkeypatch):
+def test_a_sweep_runs_an_eager_task_in_the_schema_where_it_was_staged(monkeypatch):
     def choose(self, name):
         self.schema_name = self.tenant = name
 
-    app.conf.task_always_eager = False
-    monkeypatch.setattr(app, "send_task", lambda *_, **__: delivered.append(connection.schema_name))
+    monkeypatch.setattr(note, "run", lambda *_, **__: delivered.append(connection.schema_name))
     for name, value in {"set_tenant": choose, "set_schema": choose, "tenant": "public", "schema_name": "acme"}.items():
         monkeypatch.setattr(type(connections["default"]), name, value, raising=False)
     leave("a")
@@ -146,7 +162,7 @@ def test_staged_arguments_are_encrypted(settings):
 
 def test_a_hanging_broker_is_waited_for_once_by_many_commits(monkeypatch):
     app.conf.task_always_eager, answer = False, Event()
-    monkeypatch.setattr(app, "send_task", lambda *_, **__: answer.wait(60))
+    monkeypatch.setattr(app.amqp.Producer, "publish", lambda *_, **__: answer.wait(60))
     for text in "abc":
         stage(note, text)
     answer.set()
@@ -185,3 +201,69 @@ def test_a_role_without_rights_on_the_outbox_sweeps_and_is_monitored():
         assert gauges(connection).staged_tasks == 0
         assert not [each for each in health(connection) if each.id.endswith("W073")]
         transaction.set_rollback(True)
+
+
+def test_the_error_of_an_eager_task_propagates_as_with_delay_on_commit_but_stops_no_sweep():
+    stage(failing, "not propagated")
+    app.conf.task_eager_propagates = True
+    with pytest.raises(LookupError, match="delayed"), transaction.atomic():
+        failing.delay_on_commit("delayed")
+    with pytest.raises(LookupError, match="staged"), transaction.atomic():
+        stage(failing, "staged")
+    StagedTask.objects.update(due_at=timezone.now() - timedelta(hours=1))
+    assert send_due("default") == {"tasks_kept": 2}
+
+
+def test_the_commit_of_a_key_logs_the_error_of_an_eager_task_as_with_delay_on_commit(caplog):
+    @once(key="{order}", name="outbox.place")
+    def place(order):
+        failing.delay_on_commit("delayed")
+        stage(failing, "staged")
+
+    app.conf.task_eager_propagates = True
+    place(1)
+    assert [str(each.exc_info[1]) for each in caplog.records if "hook failed" in each.message] == ["delayed", "staged"]
+
+
+def test_an_eager_task_gets_the_values_that_its_serializer_keeps():
+    stage(pickled_note, {1: ({2}, 3)})
+    assert delivered == [{1: ({2}, 3)}]
+
+
+def test_a_row_is_not_unpickled_unless_the_project_accepts_pickle():
+    stage(note.s("a").set(serializer="pickle"))
+    assert (delivered, StagedTask.objects.count()) == ([], 1)
+
+
+def test_a_message_that_cannot_be_kept_is_refused_when_staged():
+    app.conf.task_always_eager = False
+    for call in (note.s(object()), note.s("a").set(headers={"user": object()})):
+        with pytest.raises(TypeError, match="not JSON serializable"):
+            stage(call)
+    with pytest.raises(TypeError, match="published nothing"):
+        stage(debounced)
+    assert not StagedTask.objects.exists()
+
+
+def test_a_mock_of_apply_async_is_called_once_after_the_commit():
+    app.conf.task_always_eager = False
+    with patch.object(unchecked_note, "apply_async") as mock, transaction.atomic():
+        stage(unchecked_note, "a")
+        mock.assert_not_called()
+    mock.assert_called_once()
+
+
+def test_an_eager_sweeper_keeps_a_message_for_a_broker():
+    app.conf.task_always_eager = False
+    leave("a")
+    app.conf.task_always_eager = True
+    assert send_due("default") == {"tasks_kept": 1}
+
+
+def test_the_background_thread_takes_only_its_own_tasks_that_no_sweeper_has():
+    swept = leave("swept")
+    staged_tasks.take_due("default")
+    with transaction.atomic():
+        own, _ = stage(note, "own"), stage(note, "of another process")
+        connection.run_on_commit.clear()
+    assert [str(row.pk) for row in staged_tasks.take_due("default", own=[swept, own])] == [own]

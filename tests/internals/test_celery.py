@@ -4,14 +4,25 @@ import sys
 import pytest
 from billiard import common
 from celery import Celery
+from kombu import Exchange, Queue, binding
+from kombu.transport.native_delayed_delivery import calculate_routing_key
+from kombu.utils import json
 
-from django_idempotency.internals.celery import HookedTask, is_shutdown, retry_uncounted
+from django_idempotency.internals.celery import (
+    HookedTask,
+    RecordingProducer,
+    describe_entity,
+    is_shutdown,
+    restore_entity,
+    retry_uncounted,
+    shorten_delay,
+)
 
 pytestmark = pytest.mark.wide
 
 
 def bound_task(**configuration):
-    app = Celery(set_as_current=False, fixups=[], broker="memory://", changes=configuration)
+    app = Celery(set_as_current=False, fixups=[], changes={"broker_url": "memory://"} | configuration)
     return app.register_task(type("Bill", (HookedTask,), {"name": "bill", "max_retries": 3, "run": lambda self: None}))
 
 
@@ -34,3 +45,29 @@ def test_the_exit_of_a_pool_after_a_signal_is_told_from_that_of_a_task(monkeypat
         common._shutdown_cleanup(signal.SIGTERM, sys._getframe())
     assert is_shutdown(raised.value)
     assert not is_shutdown(SystemExit(1))
+
+
+@pytest.mark.parametrize("ignored", [False, True])
+def test_recording_a_message_does_not_subscribe_to_its_result(ignored, monkeypatch):
+    task = bound_task(task_ignore_result=ignored)
+    monkeypatch.setattr(task.app.backend, "on_task_call", lambda *_: pytest.fail("It has subscribed."))
+    recorder = RecordingProducer(task)
+    recorder.apply_async((), {}, {})
+    assert recorder.published[0]["headers"]["ignore_result"] is ignored
+    assert not recorder.connection.connected
+
+
+def test_a_queue_is_restored_with_its_arguments_and_bindings():
+    exchange = Exchange("shop", "topic", durable=False)
+    for queue in (Queue("a", exchange, "a.#", max_priority=5), Queue("b", [binding(exchange, "b.#")], no_declare=True)):
+        restored = restore_entity(json.loads(json.dumps(describe_entity(queue))))
+        assert restored.as_dict(recurse=True) == queue.as_dict(recurse=True)
+
+
+@pytest.mark.parametrize(("late", "left"), [(0.1, 60), (45, 15), (600, 1)])
+def test_the_delay_for_a_quorum_queue_is_shortened_by_the_time_that_has_passed(late, left):
+    queue = Queue("celery", Exchange("shop", "topic"), "shop.mail", queue_arguments={"x-queue-type": "quorum"})
+    recorder = RecordingProducer(bound_task(broker_url="amqp://127.0.0.1", task_queues=[queue]))
+    recorder.apply_async((), {}, {"countdown": 60})
+    [sent] = recorder.published
+    assert shorten_delay(sent["exchange"].name, sent["routing_key"], late) == calculate_routing_key(left, "shop.mail")

@@ -282,3 +282,16 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     rolling.new.ask("age_claims")
     assert (rolling.old.ask("call", **call), runs(rolling.new, "busy")) == ({"refused": StoreUnavailable.slug}, 1)
     assert "returned" in rolling.new.ask("call", **call)
+
+
+def test_a_task_that_format_3_has_staged_is_sent(from_format_3):
+    from_format_3.old.ask("stage_task", text="old")
+    assert from_format_3.new.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 0}
+
+
+def test_a_sweeper_of_format_3_sends_its_own_tasks_and_leaves_captured_messages_to_new_ones(from_format_3):
+    old, new = from_format_3.old, from_format_3.new
+    new.ask("stage_task", text="new")
+    old.ask("stage_task", text="old")
+    assert old.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 1}
+    assert new.ask("send_tasks") == {"sent": ["[['new'], {'amount': Decimal('0.30')}]"], "kept": 0}

@@ -33,6 +33,14 @@ def sweep():
     call_command("idempotency", "sweep")
 
 
+def stage_task(text):
+    import_module("shop.staged").leave(text)
+
+
+def send_tasks():
+    return import_module("shop.staged").sweep_and_receive()
+
+
 def install():
     migrate()
     User.objects.create_user("ann")

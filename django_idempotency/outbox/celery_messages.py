@@ -1,0 +1,72 @@
+"""Let Celery build the message of a task now, and publish it later.
+
+So routers, base classes and receivers of signals run in the request, whose trace, user or tenant they may attach.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from django.db import connections
+from kombu import serialization
+
+from ..internals import celery
+from ..internals.django import db
+
+Publication = dict[str, Any]
+"""The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
+
+
+class Unroutable(Exception):
+    """The broker has no queue for the message, and would drop it."""
+
+
+def capture(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> list[Publication]:
+    """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
+    recorder = celery.RecordingProducer(task)
+    hooks_before = {each: len(db.hooks_of(each)) for each in connections.all(initialized_only=True)}
+    recorder.apply_async(args, kwargs, options)
+    if not recorder.published:
+        # Many base classes put apply_async() off until the COMMIT, which is too late to store the message.
+        for connection, count in hooks_before.items():
+            hooks = db.hooks_of(connection)
+            while len(hooks) > count:
+                _, hook, _ = hooks.pop(count)
+                hook()
+    return [_serialize(task.app, each) for each in recorder.published]
+
+
+def _serialize(app: Any, arguments: dict[str, Any]) -> Publication:
+    stored = {name: value for name, value in arguments.items() if name not in ("retry", "retry_policy")}
+    encoded = serialization.dumps(stored["body"], stored.pop("serializer"))  # type: ignore[no-untyped-call]
+    stored["content_type"], stored["content_encoding"], stored["body"] = encoded
+    if hasattr(exchange := stored["exchange"], "name"):
+        stored["exchange"] = exchange.name
+    stored["declare"] = [celery.describe_entity(each) for each in stored["declare"] or ()]
+    stored["mandatory"] = stored.get("mandatory") or celery.needs_queue(app, stored["exchange"], stored["routing_key"])
+    return stored | {"captured_at": time.time()}  # Celery has computed "eta" and "expires" by this clock too.
+
+
+def publish(producer: Any, publication: Publication, timeout: float) -> None:
+    """Return when the broker has confirmed the message.
+
+    :raises Unroutable: no queue has got it.
+    """
+    arguments = publication | {"headers": dict(publication["headers"]), "confirm_timeout": timeout}
+    # The broker counts these two durations from the arrival of the message.
+    age = max(0.0, time.time() - arguments.pop("captured_at"))
+    if arguments.get("expiration") is not None:
+        arguments["expiration"] = max(0.0, arguments["expiration"] - age)
+    arguments["routing_key"] = celery.shorten_delay(arguments["exchange"], arguments["routing_key"], age)
+
+    for entity in arguments.pop("declare"):
+        producer.maybe_declare(celery.restore_entity(entity))
+    if arguments["mandatory"] and celery.redis_would_drop(producer, arguments["exchange"], arguments["routing_key"]):
+        raise Unroutable
+    producer.publish(**arguments)
+
+
+def raise_unroutable(*_: object) -> None:
+    """Receive a mandatory message that RabbitMQ returns. It does so before it confirms the message all the same."""
+    raise Unroutable
