@@ -25,7 +25,7 @@ from .core.arguments import (
     as_key,
     build_reader,
     by_name,
-    find_spellings,
+    find_equivalents,
     require_parameter,
     signature_of,
     task_of,
@@ -107,9 +107,7 @@ def once(
                 as_key(own_key),
                 Content(RUN, principal, JsonBody(compared)),
                 equivalents=lambda: (
-                    Content(RUN, principal, JsonBody(as_compared(each, unified=unified)))
-                    for each in find_spellings(arguments, work.signature)
-                    for unified in (True, False)  # An earlier call may have passed str(amount).
+                    Content(RUN, principal, JsonBody(each)) for each in find_equivalents(arguments, work.signature)
                 ),
             )
             resolved = current().resolve(policy)
@@ -225,6 +223,7 @@ class _Origin(NamedTuple):
     """The function; or the code of one that another function makes anew with each call."""
     module: ModuleSpec | None
     """A new object each time that the module is imported or reloaded."""
+    function: Callable[..., Any]
 
 
 _functions: dict[str, _Origin] = {}
@@ -234,6 +233,11 @@ _functions: dict[str, _Origin] = {}
 def registered_names() -> dict[str, str]:
     """Return the dotted path of each function by its name in records."""
     return {name: origin.path for name, origin in _functions.items()}
+
+
+def registered_functions() -> dict[str, Callable[..., Any]]:
+    """Return each function that is no operation, by its name in records."""
+    return {name: origin.function for name, origin in _functions.items() if type(origin.function) is not Operation}
 
 
 def _register(name: str, function: Any) -> None:
@@ -249,7 +253,7 @@ def _register(name: str, function: Any) -> None:
     code = getattr(unwrap(function), "__code__", None)
     # In a shell, each input has a file of its own.
     file = None if function.__module__ == "__main__" else getattr(code, "co_filename", None)
-    origin = _Origin(path, file, code if "<" in path else function, module)
+    origin = _Origin(path, file, code if "<" in path else function, module, function)
     known = _functions.get(name, origin)
     # Functions of one module can have the same path, such as handlers that are all called "_".
     imported_again = module is None or known.module is not module

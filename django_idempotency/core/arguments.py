@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, timezone
 from decimal import MAX_PREC, Context, Decimal
@@ -18,8 +18,9 @@ from urllib.parse import quote
 
 from .documents import NotStorable, as_document
 from .keys import MAX_KEY_LENGTH, check_key, framed_digest
+from .money import AMOUNTS, MONEY_TYPES, find_money_type
 from .policy import PolicyError
-from .values import Encoded, decode, encode
+from .values import Encoded, decode, encode_arguments
 
 _IMPLICIT = frozenset({"self", "cls"})
 
@@ -75,7 +76,7 @@ def build_reader(option: str, given: object, signature: Signature) -> Callable[[
     if not isinstance(given, str):
         raise PolicyError(f"{option} must be a template such as 'invoice-{{order}}', or a callable, not {given!r}.")
     _validate_template(option, given, signature)
-    return lambda arguments: _Template(defaults).vformat(
+    return lambda arguments: _Template(defaults, arguments).vformat(
         given, (), _map_leaves({**defaults, **arguments}, _plain_if_json)
     )
 
@@ -117,15 +118,16 @@ def as_key(identifier: object) -> str:
     return f"{quoted[:180]}#{framed_digest(quoted).hex()}"
 
 
-def as_compared(arguments: Mapping[str, Any], *, unified: bool = True) -> bytes:
+def as_compared(arguments: Mapping[str, Any], *, unified: bool = True, ignored: Collection[str] = ()) -> bytes:
     """Return the JSON by which calls are compared. A form has 1.5 and local time where a row has 1.50 and UTC.
 
+    :param ignored: the names of types to treat as if they were not registered.
     :raises NotStorable: an argument has no conversion.
     """
-    encoded = encode(arguments, "arguments", for_column=False)
+    encoded = encode_arguments(arguments, ignored)
     if ambiguous := [each for each in encoded.types if unified and each[1] in ("decimal", "datetime")]:
         values = _map_leaves(decode(Encoded(encoded.document, ambiguous)), _unify)
-        encoded = encode(values, "arguments", for_column=False)
+        encoded = encode_arguments(values)
     return json.dumps(encoded.document).encode()
 
 
@@ -163,6 +165,29 @@ def find_spellings(arguments: Mapping[str, Any], signature: Signature) -> Iterat
         yield others | dict(spelled)
 
 
+def find_equivalents(arguments: Mapping[str, Any], signature: Signature) -> Iterator[bytes]:
+    """Yield each JSON that an earlier call with the same meaning may have been compared by."""
+    for spelled in find_spellings(arguments, signature):
+        for ignored in islice(_find_later_types(spelled), _MOST_REGISTRATIONS):
+            for unified in (True, False):  # An earlier call may have passed str(amount).
+                yield as_compared(spelled, unified=unified, ignored=ignored)
+
+
+_MOST_REGISTRATIONS = 64  # all combinations of six types
+
+
+def _find_later_types(arguments: Mapping[str, Any]) -> Iterator[frozenset[str]]:
+    """Yield each set of the project's types without which the arguments can be compared, first the empty one."""
+    candidates: list[frozenset[str]] = [frozenset()]
+    for ignored in candidates:  # The list grows: without its functions, a class may show fields of further types.
+        try:
+            names = {name for _, name, *_ in encode_arguments(arguments, ignored).types if "." in name}
+        except NotStorable:
+            continue
+        yield ignored
+        candidates.extend(ignored | {name} for name in sorted(names) if ignored | {name} not in candidates)
+
+
 def _validate_template(option: str, template: str, signature: Signature) -> None:
     names = _names_of(signature)
     try:
@@ -192,7 +217,8 @@ def _names_of(signature: Signature) -> list[str]:
 
 
 class _Template(Formatter):
-    def __init__(self, defaults: Mapping[str, Any]) -> None:
+    def __init__(self, defaults: Mapping[str, Any], arguments: Mapping[str, Any]) -> None:
+        self._arguments = arguments
         self._defaults = [each for each in defaults.values() if isinstance(each, Decimal | datetime)]
 
     def format_field(self, value: Any, format_spec: str) -> str:
@@ -205,9 +231,20 @@ class _Template(Formatter):
         found = super().get_field(field_name, args, kwargs)
         if found[0] is None or found[0] == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
+        # Calls that format 3 could compare, such as by the project's own functions, must keep their keys.
+        if find_money_type(type(found[0])) in AMOUNTS and _needs_money_types(self._arguments):
+            raise ValueError(
+                f"The text of {{{field_name}}} depends on the language, so a retry could have another key. Write "
+                f"{{{field_name}.amount}}-{{{field_name}.currency}}."
+            )
         show = repr if isinstance(found[0], list | dict) else str
         _map_leaves(found[0], partial(_refuse_address, field_name, show))
         return found
+
+
+def _needs_money_types(arguments: Mapping[str, Any]) -> bool:
+    used = {name for _, name, *_ in encode_arguments(arguments).types}
+    return any(known.name in used for known in MONEY_TYPES.values())
 
 
 def _refuse_address(field_name: str, show: Callable[[object], str], value: object) -> None:

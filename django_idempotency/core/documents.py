@@ -40,7 +40,7 @@ def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
     require_room(room, path)
     if not isinstance(value, dict):
         return [as_document(member, f"{path}[{position}]", room - 1) for position, member in enumerate(value)]
-    check_names(value, path)
+    _check_names(value, path)
     return {
         _copy_text(name, f"a key of {path}"): as_document(value[name], f"{path}.{name[:40]}", room - 1)
         for name in sorted(value)
@@ -61,9 +61,13 @@ def require_room(room: int, path: str) -> None:
         raise NotStorable(f"{path} is nested more than {DEEPEST} deep, or holds itself.")
 
 
-def check_names(value: dict[Any, Any], path: str) -> None:
+def require_single_values(value: dict[Any, Any], path: str) -> None:
     if _hides_values(value):
         raise NotStorable(f"{path} has several values for one name: pass dict(data.lists()) or data.dict().")
+
+
+def _check_names(value: dict[Any, Any], path: str) -> None:
+    require_single_values(value, path)
     for name in value:
         if not isinstance(name, str):
             raise NotStorable(f"{path} has a key that is a {type(name).__name__}: JSON has only strings.")

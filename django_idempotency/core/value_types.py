@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -12,7 +12,14 @@ from typing import Any, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from .classes import can_rebuild
+from .errors import LoggableError
+
 Value = TypeVar("Value")
+
+
+class UnknownType(LoggableError, LookupError):
+    """A record has a type that this process has not registered."""
 
 
 @dataclass(frozen=True)
@@ -20,7 +27,7 @@ class ValueType:
     name: str
     encode: Callable[[Any], Any]
     decode: Callable[..., Any]
-    details: Callable[[Any], list[str]] = lambda _: []
+    details: Callable[[Any], list[Any]] = lambda _: []
     """Returns further arguments for ``decode``, which have no place in the form that clients get."""
 
 
@@ -49,7 +56,8 @@ def _read_duration(text: str) -> timedelta:
 
 _BYTES = ValueType("bytes", lambda value: b64encode(value).decode(), b64decode)
 
-_types: dict[type, ValueType] = {
+# A class that is registered without functions has only its name here.
+_types: dict[type, ValueType | str] = {
     Decimal: ValueType("decimal", str, Decimal),
     UUID: ValueType("uuid", str, UUID),
     datetime: ValueType("datetime", datetime.isoformat, _read_datetime, _name_zone),
@@ -63,29 +71,71 @@ _types: dict[type, ValueType] = {
 
 
 def register_type(
-    cls: type[Value], name: str, *, encode: Callable[[Value], Any], decode: Callable[[Any], Value]
+    cls: type[Value],
+    name: str,
+    *,
+    encode: Callable[[Value], Any] | None = None,
+    decode: Callable[[Any], Value] | None = None,
 ) -> None:
     """Let values of a class come back from records with their type. Call it in ``AppConfig.ready()``.
 
-    :param cls: the class. Its subclasses are stored in the same way.
+    Enums, dataclasses, named tuples and pydantic models need neither ``encode`` nor ``decode``.
+
+    :param cls: the class. If you pass functions, they also store its subclasses.
     :param name: identifies the type in records, so keep it. It has a dot, as in ``shop.money``.
     :param encode: turns a value into anything that can be stored.
     :param decode: turns that into the value again.
     :raises ValueError: the name or the class is taken.
+    :raises TypeError: a function is missing.
     """
     if "." not in name or not name.isprintable():
         raise ValueError(f"The name of a type is printable and has a dot, such as 'shop.money'. {name!r} is none.")
     if any(issubclass(plain, cls) for plain in (dict, list, tuple, str, bool, float)):
         raise ValueError(f"{cls.__name__} is stored as JSON. Register a class of your own.")
-    for other, known in _types.items():
-        if (other is cls) != (known.name == name):
-            raise ValueError(f"{other.__name__} is registered as {known.name!r}. Each class has one name of its own.")
-    _types[cls] = ValueType(name, encode, decode)
+    for other in _types:
+        if (other is cls) != (_name_of(other) == name):
+            raise ValueError(
+                f"{other.__name__} is registered as {_name_of(other)!r}. Each class has one name of its own."
+            )
+    if encode is not None and decode is not None:
+        _types[cls] = ValueType(name, encode, decode)
+    elif encode is None and decode is None and can_rebuild(cls):
+        _types[cls] = name
+    else:
+        raise TypeError(
+            f"Pass both encode and decode for {cls.__name__}. Only an enum, a dataclass, a named tuple or a pydantic "
+            "model can do without the two."
+        )
 
 
-def type_of(value: object) -> ValueType | None:
-    return next((_types[cls] for cls in type(value).__mro__ if cls in _types), None)
+def _name_of(cls: type) -> str:
+    known = _types[cls]
+    return known if isinstance(known, str) else known.name
 
 
-def type_named(name: str) -> ValueType | None:
-    return next((each for each in _types.values() if each.name == name), None)
+def find_functions(cls: type, ignored: Collection[str] = ()) -> ValueType | None:
+    """Return the functions of a class or its nearest base, except those of the types whose names are ``ignored``."""
+    found = (_types[base] for base in cls.__mro__ if base in _types)
+    return next((each for each in found if isinstance(each, ValueType) and each.name not in ignored), None)
+
+
+def find_class_name(cls: type) -> str | None:
+    """Return the name of a class or its nearest registered base, if that is registered without functions."""
+    nearest = next((_types[base] for base in cls.__mro__ if base in _types), None)
+    return nearest if isinstance(nearest, str) else None
+
+
+def class_named(name: str) -> type:
+    """:raises UnknownType: no class is registered under this name."""
+    for cls in _types:
+        if _name_of(cls) == name:
+            return cls
+    raise UnknownType(f"A record has a value of the type {name!r}. Call register_type() for it in AppConfig.ready().")
+
+
+def type_named(name: str) -> ValueType:
+    """:raises UnknownType: no functions are registered under this name."""
+    known = _types[class_named(name)]
+    if isinstance(known, str):
+        raise UnknownType(f"A value of the type {name!r} was stored by functions. Pass them to register_type() again.")
+    return known

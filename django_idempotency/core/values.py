@@ -8,38 +8,55 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from copy import deepcopy
-from dataclasses import dataclass, field, fields, is_dataclass
+from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import Enum
-from typing import Any
+from typing import Any, TypeAlias
 
-from .documents import DEEPEST, NOT_STORABLE, NotStorable, check_names, copy_leaf, require_room
-from .errors import LoggableError
-from .value_types import type_named, type_of
+from .classes import is_pydantic, list_unset, rebuild, take_apart
+from .documents import DEEPEST, NOT_STORABLE, NotStorable, copy_leaf, require_room, require_single_values
+from .money import MONEY_TYPES, find_money_type
+from .places import abbreviate_if_long, visit_places
+from .value_types import class_named, find_class_name, find_functions, type_named
+
+_Place: TypeAlias = tuple[str | int, ...]
+
+KEPT_IN_CLASSES = (tuple, set, frozenset)
+"""These keep their type in the fields of a class that is registered without functions."""
 
 
 @dataclass(frozen=True, repr=False)
 class Encoded:
     document: Any
     types: list[list[Any]]
-    """Each is ``[place, name, *details]``. A place is a list of names and positions. Inner places come first."""
+    """The module ``places`` describes this list."""
 
 
-class UnknownType(LoggableError, LookupError):
-    """A record has a type that this process has not registered."""
-
-
-def encode(value: object, path: str, *, in_order: bool = True, for_column: bool = True) -> Encoded:
+def encode(
+    value: object, path: str, *, in_order: bool = True, for_column: bool = True, with_classes: bool = True
+) -> Encoded:
     """Return ``value`` as it is stored.
 
     :param path: the name of the value in an error, such as ``parameters``.
     :param in_order: sort members by name, because PostgreSQL does not keep their order.
     :param for_column: escape text that PostgreSQL refuses in JSON. Some clients cut an emoji in half.
+    :param with_classes: keep the classes that are registered without functions. Otherwise they get their usual
+        conversion, so that a registration does not show clients a field that ``to_dict()`` leaves out.
     :raises NotStorable: a part has no conversion, or its conversion fails.
     """
-    encoder = _Encoder(in_order, for_column)
-    return Encoded(encoder.encode(value, path, (), DEEPEST), encoder.types)
+    encoder = _Encoder(in_order, for_column, with_classes)
+    document = encoder.encode(value, path, (), DEEPEST)
+    return Encoded(document, abbreviate_if_long(encoder.types))
+
+
+def encode_arguments(arguments: Mapping[str, Any], ignored: Collection[str] = ()) -> Encoded:
+    """Return arguments as they are compared. They are not stored, so their places are never abbreviated.
+
+    :param ignored: the names of types to treat as if they were not registered.
+    """
+    encoder = _Encoder(in_order=True, for_column=False, with_classes=False, ignored=ignored)
+    return Encoded(encoder.encode(arguments, "arguments", (), DEEPEST), encoder.types)
 
 
 def decode(encoded: Encoded) -> Any:
@@ -47,26 +64,23 @@ def decode(encoded: Encoded) -> Any:
     if not encoded.types:
         return encoded.document
     root = [deepcopy(encoded.document)]
-    for place, name, *details in encoded.types:
-        holder: Any = root
-        way = [0, *place]
-        for step in way[:-1]:
-            holder = holder[step]
-        holder[way[-1]] = _find_decoder(name)(holder[way[-1]], *details)
+    for container, key, (name, *details) in visit_places(root, encoded.types):
+        read = _DECODERS.get(name) or type_named(name).decode
+        container[key] = read(container[key], *details)
     return root[0]
 
 
-def as_stored(value: object, path: str, *, in_order: bool = True) -> Any:
+def as_stored(value: object, path: str, *, in_order: bool = True, with_classes: bool = True) -> Any:
     """Return a copy of ``value`` as it will be read, so that the first run sees what a later one sees.
 
     :raises NotStorable: it cannot be stored, or would not come back.
     """
-    encoded = encode(value, path, in_order=in_order)
+    encoded = encode(value, path, in_order=in_order, with_classes=with_classes)
     try:
         copy = decode(encoded)
     except Exception as error:
         raise NotStorable(f"{path} has a registered type whose decode raised {type(error).__name__}.") from error
-    if encoded.types and encode(copy, path, in_order=in_order).document != encoded.document:
+    if encoded.types and encode(copy, path, in_order=in_order, with_classes=with_classes).document != encoded.document:
         raise NotStorable(f"{path} has a registered type whose decode does not undo its encode.")
     return copy
 
@@ -79,42 +93,93 @@ def _unescape(text: str) -> str:
     return text.encode().decode("unicode_escape")
 
 
-_DECODERS: dict[str, Callable[[Any], Any]] = {
+def _spell_key(document: Any) -> str:
+    return document if isinstance(document, str) else json.dumps(document)
+
+
+def _read_keys(members: dict[str, Any], documents: list[Any], types: list[list[Any]]) -> dict[Any, Any]:
+    keys = dict(zip(map(_spell_key, documents), decode(Encoded(documents, types)), strict=True))
+    return {keys[name]: member for name, member in members.items()}
+
+
+# No name has a dot, so no project can have registered it. A worker that lacks one of them refuses the record.
+_DECODERS: dict[str, Callable[..., Any]] = {
     "float": float,
     "text": _unescape,
     "names": lambda members: {_unescape(name): member for name, member in members.items()},
+    "keys": _read_keys,
+    "class": lambda parts, name, *unset: rebuild(class_named(name), parts, unset),
+    **{cls.__name__: cls for cls in KEPT_IN_CLASSES},
+    **{known.name: known.decode for known in MONEY_TYPES.values()},
 }
-
-
-def _find_decoder(name: str) -> Callable[..., Any]:
-    if name in _DECODERS:
-        return _DECODERS[name]
-    if known := type_named(name):
-        return known.decode
-    raise UnknownType(f"A record has a value of the type {name!r}. Call register_type() for it in AppConfig.ready().")
 
 
 @dataclass(repr=False)
 class _Encoder:
     in_order: bool
     for_column: bool
+    with_classes: bool
+    ignored: Collection[str] = ()
+    owner: type | None = None
+    """The class, registered without functions, whose fields are being encoded."""
     types: list[list[Any]] = field(default_factory=list)
 
-    def encode(self, value: Any, path: str, place: tuple[str | int, ...], room: int) -> Any:
-        known = type_of(value)
+    def encode(self, value: Any, path: str, place: _Place, room: int) -> Any:
+        name = find_class_name(type(value))
+        if name is None:
+            return self.encode_by_kind(value, path, place, room)
+        inner = replace(self, owner=type(value))  # It shares the list of types.
+        if self.with_classes:
+            return inner.encode_class(value, name, path, place, room)
+        return inner.encode_by_kind(value, path, place, room)
+
+    def encode_class(self, value: Any, name: str, path: str, place: _Place, room: int) -> Any:
+        require_room(room, path)
+        if class_named(name) is not type(value):
+            raise _refuse_unregistered(value, path)
+        first = len(self.types)
+        document = self.encode(_convert(value, take_apart, path), path, place, room - 1)
+        self.types.append([place, "class", name, *list_unset(value)])
+        if is_pydantic(type(value)):
+            types = [[inner[len(place) :], *rest] for inner, *rest in self.types[first:]]
+            _require_equal_model(value, Encoded(document, types), path)
+        return document
+
+    def encode_by_kind(self, value: Any, path: str, place: _Place, room: int) -> Any:
+        known = find_functions(type(value), self.ignored)
         if known is None and isinstance(value, str | int | float | None):
             return self._encode_leaf(value, path, place)
         require_room(room, path)
         if known is None and isinstance(value, dict):
             return self._encode_members(value, path, place, room - 1)
-        if known is None and isinstance(value, list | tuple):
-            return [self.encode(each, f"{path}[{at}]", (*place, at), room - 1) for at, each in enumerate(value)]
-        document = self.encode(_convert(value, known.encode if known else _simplify, path), path, place, room - 1)
-        if known:
-            self.types.append([place, known.name, *known.details(value)])
+        if known is None and (isinstance(value, list | tuple) or (self.owner and type(value) in KEPT_IN_CLASSES)):
+            return self._encode_items(value, path, place, room - 1)
+        # A project's own conversion of money goes first, because its records and fingerprints were made with it.
+        if known is None and not _has_own_conversion(type(value)):
+            known = find_money_type(type(value))
+        if known is None:
+            self._allow_loss_of_class(value, path)
+            return self.encode(_convert(value, _simplify, path), path, place, room - 1)
+        inner = replace(self, owner=None) if self.owner else self  # A decode function gets the same in any place.
+        document = inner.encode(_convert(value, known.encode, path), path, place, room - 1)
+        self.types.append([place, known.name, *known.details(value)])
         return document
 
-    def _encode_leaf(self, value: object, path: str, place: tuple[str | int, ...]) -> Any:
+    def _allow_loss_of_class(self, value: object, path: str) -> None:
+        """:raises NotStorable: it is in a field of a registered class. Only pydantic rebuilds its fields itself."""
+        if self.with_classes and self.owner and not is_pydantic(self.owner):
+            raise _refuse_unregistered(value, path)
+
+    def _encode_items(self, value: Any, path: str, place: _Place, room: int) -> Any:
+        items = sorted(value, key=repr) if isinstance(value, set | frozenset) else value
+        document = [self.encode(each, f"{path}[{at}]", (*place, at), room) for at, each in enumerate(items)]
+        if self.with_classes and self.owner and type(value) in KEPT_IN_CLASSES:
+            self.types.append([place, type(value).__name__])
+        elif isinstance(value, tuple):
+            self._allow_loss_of_class(value, path)
+        return document
+
+    def _encode_leaf(self, value: object, path: str, place: _Place) -> Any:
         if isinstance(value, float) and not math.isfinite(value):
             self.types.append([place, "float"])
             return json.dumps(value)
@@ -125,18 +190,61 @@ class _Encoder:
             return _escape(value)
         return str.__str__(value)
 
-    def _encode_members(self, value: dict[Any, Any], path: str, place: tuple[str | int, ...], room: int) -> Any:
-        check_names(value, path)
-        is_escaped = self.for_column and any(map(NOT_STORABLE.search, value))
-        members = {_escape(name) if is_escaped else str.__str__(name): value[name] for name in value}
+    def _encode_members(self, value: dict[Any, Any], path: str, place: _Place, room: int) -> Any:
+        require_single_values(value, path)
+        if all(isinstance(key, str) and not (self.with_classes and find_class_name(type(key))) for key in value):
+            is_escaped = self.for_column and any(map(NOT_STORABLE.search, value))
+            names = [_escape(key) if is_escaped else str.__str__(key) for key in value]
+            entry: list[Any] | None = [place, "names"] if is_escaped else None
+        else:
+            names, keys = self._encode_keys(list(value), path, room)
+            entry = [place, "keys", keys.document, keys.types]
+        members = {name: value[key] for name, key in zip(names, list(value), strict=True)}
         document = {
             # Shortened, because each member copies the path, and a client may have chosen the name.
             name: self.encode(members[name], f"{path}.{name[:40]}", (*place, name), room)
             for name in (sorted(members) if self.in_order else members)
         }
-        if is_escaped:
-            self.types.append([place, "names"])
+        if entry:
+            self.types.append(entry)
         return document
+
+    def _encode_keys(self, keys: list[Any], path: str, room: int) -> tuple[list[str], Encoded]:
+        """Return the names that the keys have in JSON, and the list of the keys with their types."""
+        encoder = replace(self, types=[])
+        documents = [encoder.encode(key, f"a key of {path}", (at,), room) for at, key in enumerate(keys)]
+        typed = {place[0] for place, *_ in encoder.types}
+        for at, (key, document) in enumerate(zip(keys, documents, strict=True)):
+            comes_back = at in typed or key == document or self.owner or find_class_name(type(key))
+            if not comes_back or not isinstance(document, str | int | float | None):
+                raise NotStorable(
+                    f"{path} has a key that is a {type(key).__name__}: use texts, numbers, dates, UUIDs or the members "
+                    "of a registered enum."
+                )
+        names = [_spell_key(each) for each in documents]
+        if len(set(names)) < len(names):
+            raise NotStorable(f'{path} has two keys with the same text, as 1 and "1" have: use keys of one type.')
+        return names, Encoded(documents, encoder.types)
+
+
+def _refuse_unregistered(value: object, path: str) -> NotStorable:
+    return NotStorable(
+        f"{path} is a {type(value).__name__}, which would not come back: convert it, or use register_type() for it too."
+    )
+
+
+def _require_equal_model(model: object, encoded: Encoded, path: str) -> None:
+    """:raises NotStorable: a validator or serializer changes the pydantic model, or its dump lacks a field."""
+    message = (
+        f"{path} is a {type(model).__name__}, which pydantic does not rebuild from its dump: use pydantic 2.11 or "
+        "newer, or pass encode and decode to register_type()."
+    )
+    try:
+        is_equal = decode(encoded) == model
+    except Exception:  # noqa: BLE001 - not chained, because the errors of pydantic quote the values
+        is_equal = False
+    if not is_equal:
+        raise NotStorable(message)
 
 
 def _convert(value: object, conversion: Callable[[Any], Any], path: str) -> Any:
@@ -151,6 +259,10 @@ def _convert(value: object, conversion: Callable[[Any], Any], path: str) -> Any:
 
 
 _CONVERSIONS = ("to_dict", "unicode_string")  # most SDKs, pydantic's URLs
+
+
+def _has_own_conversion(cls: type) -> bool:
+    return is_dataclass(cls) or any(hasattr(cls, method) for method in ("model_dump", *_CONVERSIONS))
 
 
 def _with_json_containers(dumped: Any) -> Any:

@@ -47,14 +47,18 @@ _TYPED = b"typed:"
 """Begins a body that has types. It is no JSON, so a worker of format 2 fails instead of returning text for a number."""
 
 
+def is_of_function(scope: str) -> bool:
+    return scope.endswith(f":{RUN}")
+
+
 def as_response(
     status: int, data: Any, headers: Sequence[tuple[str, str]] = (), *, scope: str = ""
 ) -> RecordedResponse:
     """Return the response that has ``data`` as its body: in JSON, and with its types if a function has the scope."""
     if status in WITHOUT_CONTENT:
         return RecordedResponse(status, tuple(headers), b"")
-    encoded = encode(data, "the result", in_order=False, for_column=False)
-    if encoded.types and scope.endswith(f":{RUN}"):
+    encoded = encode(data, "the result", in_order=False, for_column=False, with_classes=is_of_function(scope))
+    if encoded.types and is_of_function(scope):
         return RecordedResponse(status, tuple(headers), _TYPED + json.dumps([encoded.document, encoded.types]).encode())
     body = json.dumps(encoded.document, separators=(",", ":")).encode()
     return RecordedResponse(status, (("Content-Type", "application/json"), *headers), body)

@@ -34,6 +34,7 @@ from .answers import (
     OperationChanged,
     ResultNotStorable,
     as_response,
+    is_of_function,
     pack_response,
     read_body,
     refuse_resend,
@@ -227,10 +228,11 @@ class Op:
             )
         _check_headers(headers)
         _require_function(fn, "op.finish")
+        copy = partial(as_stored, in_order=False, with_classes=is_of_function(self._claim.row.scope))
 
         def respond(fn: Callable[[], Any]) -> RecordedResponse:
             # In an Answer, because reports of errors would show the result in a variable of its own.
-            answer = Answer(status, as_stored(self._claim.run_in_phase(fn), "the result of finish", in_order=False))
+            answer = Answer(status, copy(self._claim.run_in_phase(fn), "the result of finish"))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
             read_body(sent.body or b"")  # A result that no retry could read must not be committed.
             return sent

@@ -4,7 +4,7 @@ import json
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from unittest.mock import patch
+from fractions import Fraction
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -13,12 +13,15 @@ from django.db.models import FileField
 from django.utils.translation import gettext_lazy
 
 from django_idempotency import register_type
-from django_idempotency.core import value_types
 from django_idempotency.core.documents import as_document
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.values import Encoded, UnknownType, as_stored, decode, encode
+from django_idempotency.core.value_types import UnknownType
+from django_idempotency.core.values import Encoded, as_stored, decode, encode
 from django_idempotency.operations import Happened, NotStorable
 from tests.support.recipes import run_recipe
+from tests.support.values import own_types
+
+__all__ = ["own_types"]
 
 
 @dataclass
@@ -43,17 +46,14 @@ VALUES = [
     "Zoë \\n \0 \ud83d",
     {"\0": {"é": Decimal(1)}},
     Money(Decimal("1.10"), "EUR"),
+    Fraction(1, 3),
+    {17: {date(2026, 12, 1): Decimal(2)}, "\0": 1, None: 0},
 ]
 
 
-@pytest.fixture(autouse=True)
-def own_types():
-    with patch.dict(value_types._types):
-        yield
-
-
 def test_parameters_and_results_keep_type_and_precision_through_a_sweep_and_a_replay(workshop):
-    run_recipe("values.md", "register_type(", Money=Money)
+    run_recipe("values.md", "shop.verdict", Verdict=Money)
+    run_recipe("values.md", "shop.fraction")
     seen = []
 
     def pay(op, *, values):

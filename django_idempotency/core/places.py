@@ -1,0 +1,50 @@
+"""The list that says which places of a stored document have which type.
+
+An entry is ``[place, name, *details]``, and a place is a list of keys and positions. Inner places come first.
+
+A long key would be repeated for each value below it. Such a list is abbreviated: it begins with a mark, and each place
+begins with the number of steps that it shares with the place before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+_ABBREVIATED: list[Any] = [[], "abbreviated places"]
+"""A worker of format 3 takes this for a type that it does not know, and refuses the record."""
+
+# In characters. Ordinary values stay below these, so that workers of format 3 can read them.
+_ALLOWED_FOR_ALL, _ALLOWED_FOR_EACH = 4096, 128
+
+
+def abbreviate_if_long(types: list[list[Any]]) -> list[list[Any]]:
+    size = sum(len(str(step)) + len('"", ') for place, *_ in types for step in place)
+    if size <= _ALLOWED_FOR_ALL + _ALLOWED_FOR_EACH * len(types):
+        return types
+    abbreviated = [_ABBREVIATED]
+    previous: Sequence[str | int] = ()
+    for place, *rest in types:
+        most = min(len(place), len(previous))
+        shared = next((at for at in range(most) if place[at] != previous[at]), most)
+        abbreviated.append([[shared, *place[shared:]], *rest])
+        previous = place
+    return abbreviated
+
+
+def visit_places(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any, Any, list[Any]]]:
+    """Yield for each entry the container of its value, the key or position in it, and ``[name, *details]``.
+
+    :param root: a list that has only the document, so that the document itself can be replaced.
+    """
+    is_abbreviated = types[:1] == [_ABBREVIATED]
+    # The values on the way are kept, because each look-up of a long key would compare all of it.
+    keys: list[Any] = [0]
+    values = [root, root[0]]
+    for place, *rest in types[1:] if is_abbreviated else types:
+        shared, *steps = place if is_abbreviated else (0, *place)
+        del keys[shared + 1 :], values[shared + 2 :]
+        for step in steps:
+            keys.append(step)
+            values.append(values[-1][step])
+        yield values[-2], keys[-1], rest

@@ -1,0 +1,46 @@
+"""Values between workers of format 3 and today's, which also have more classes registered."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.releases import ROOT
+
+from .workers import scratch_database
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture
+def run(release, folder):
+    def run(version, *, writer):
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")} | {
+            "PYTHONPATH": str(ROOT if version == "new" else release(3)),
+            "DJANGO_SETTINGS_MODULE": "shop.settings",
+            "SHOP_DATABASE": json.dumps(database),
+        }
+        command = [sys.executable, "-m", "shop.values", version, writer]
+        return json.loads(subprocess.check_output(command, cwd=Path(__file__).parent, env=environment))
+
+    with scratch_database(folder) as database:
+        yield run
+
+
+def test_the_values_keys_and_fingerprints_of_format_3_still_hold(run):
+    old, new = run("old", writer="old"), run("new", writer="old")
+    assert old["results"]["classes"] == "['declined', {'content': [Decimal('1.50')]}]"
+    assert new["results"] == new["steps"] == old["results"]
+    assert new["runs"] == [f"operation {name}" for name in old["steps"]]
+
+
+def test_a_worker_of_format_3_refuses_the_new_encodings_and_reads_all_others(run):
+    new, old = run("new", writer="new"), run("old", writer="new")
+    assert new["results"]["keys"] == "{17: 2}"
+    assert old["results"].pop("typed") == old["steps"].pop("typed") == new["results"].pop("typed")
+    assert old["results"] == dict.fromkeys(new["results"], "UnknownType")
+    assert old["steps"] == dict.fromkeys(new["results"], "StoreUnavailable")
+    assert (old["runs"], old["in flight"]) == (["operation typed"], len(new["results"]))
