@@ -17,6 +17,9 @@ _SALT_SIZE, _NONCE_SIZE = 16, 12
 _HEAD = Struct(f"{len(_MARK)}s{ID_SIZE}s{_SALT_SIZE}s{_NONCE_SIZE}s")
 _DAMAGED = "an encrypted value was changed, or belongs to another record; restore its row from a backup"
 
+KEY_ID_END = len(_MARK) + ID_SIZE
+"""How many bytes of a value :func:`read_key_id` needs."""
+
 
 class CannotDecrypt(LoggableError):
     """The encryption key of a stored value is not listed, or the value is damaged."""
@@ -57,6 +60,11 @@ def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
         return AESGCM(key.derive_cipher_key(salt)).decrypt(nonce, ciphertext, head + bound_to.encode())
     except InvalidTag:
         raise CannotDecrypt(_DAMAGED) from None
+
+
+def read_key_id(beginning: bytes) -> bytes | None:
+    """Return the id of the key that a value needs, or None if it is plain."""
+    return beginning[len(_MARK) : KEY_ID_END] if beginning.startswith(_MARK) else None
 
 
 def require_key(made: bytes) -> EncryptionKey:

@@ -23,6 +23,7 @@ from .inspection.plain import views_in_use
 from .names import vanished_names
 from .operations import operation_faults
 from .terms import protections_of, terms_of
+from .values import lost_classes
 
 TAG = "idempotency"
 
@@ -74,6 +75,11 @@ def check_operations(**_: Any) -> list[CheckMessage]:
     return [] if problems() else list(operation_faults())
 
 
+@register(TAG)
+def check_values(**_: Any) -> list[CheckMessage]:
+    return [] if problems() else list(lost_classes())
+
+
 @register(TAG, deploy=True)
 def check_deployment(**_: Any) -> list[CheckMessage]:
     if problems() or django_settings.DEBUG or not current().FAILPOINTS_ENABLED:
@@ -83,13 +89,17 @@ def check_deployment(**_: Any) -> list[CheckMessage]:
 
 
 @register(Tags.database, TAG)
-def check_databases(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
+def check_databases(
+    databases: Sequence[str] | None = None, *, with_encryption: bool = True, **_: Any
+) -> list[CheckMessage]:
     """Check the databases that were named: these checks ask a server."""
     if problems():
         return []
     aliases = [alias for alias in databases or () if alias in current().DATABASES]
     terms = terms_of(protections_of(views_in_use())) if aliases else []
-    return [weighed(fault) for alias in aliases for fault in database_faults(alias, terms)]
+    return [
+        weighed(fault) for alias in aliases for fault in database_faults(alias, terms, with_encryption=with_encryption)
+    ]
 
 
 @register(Tags.database, TAG, deploy=True)
@@ -99,7 +109,11 @@ def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckM
     return [fault for alias in databases or () if alias in current().DATABASES for fault in vanished_names(alias)]
 
 
-def find_health_faults(alias: str) -> list[CheckMessage]:
-    """Return what ``status`` and the admin report about a database: what can change from one day to the next."""
-    faults = [fault for fault in check_databases(databases=[alias]) if short_id(fault) in HEALTH]
+def find_health_faults(alias: str, *, with_encryption: bool = False) -> list[CheckMessage]:
+    """Return what ``status`` and the admin report about a database: what can change from one day to the next.
+
+    :param with_encryption: also look for missing encryption keys, which reads too many records for a page.
+    """
+    messages = check_databases(databases=[alias], with_encryption=with_encryption)
+    faults = [fault for fault in messages if short_id(fault) in HEALTH]
     return [fault for fault in faults if short_id(fault) in _HIDE_OTHERS or not fault.is_silenced()]

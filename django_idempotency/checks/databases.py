@@ -31,11 +31,11 @@ _APP = "django_idempotency"
 _NO_RIGHT = "42501"
 
 
-def database_faults(alias: str, terms: Terms) -> Iterator[CheckMessage]:
+def database_faults(alias: str, terms: Terms, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
     try:
         with time_limit(alias):
-            yield from _faults(connections[alias], terms)
+            yield from _faults(connections[alias], terms, with_encryption=with_encryption)
     except DatabaseFailure as error:
         if sqlstate(error) == "55P03":
             yield found(
@@ -63,7 +63,7 @@ def database_faults(alias: str, terms: Terms) -> Iterator[CheckMessage]:
             )
 
 
-def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
+def _faults(connection: BaseDatabaseWrapper, terms: Terms, *, with_encryption: bool) -> Iterator[CheckMessage]:
     alias = connection.alias
     if connection.vendor == "postgresql":
         yield from _server(connection, terms)
@@ -88,7 +88,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
     if can_be_read and not is_migrating() and not is_testing():
         if connection.vendor == "postgresql":
             inspection.lock_like_a_claim(connection)
-        yield from health(connection)
+        yield from health(connection, with_encryption=with_encryption)
 
 
 def _read_only(alias: str) -> CheckMessage:
@@ -132,6 +132,13 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
     alias, server = connection.alias, inspection.server(connection)
     if server.read_only:
         yield _read_only(alias)
+    if server.denied_for_standby:
+        yield found(
+            "E035",
+            f"{alias!r} has a synchronous standby, and its role may not call pg_logical_emit_message. No commit can be "
+            "confirmed, so each protected request gets 503.",
+            f"As a superuser, in this database: GRANT EXECUTE ON FUNCTION {server.denied_for_standby} TO that role.",
+        )
     yield from isolation("E034", alias, server.isolation, terms)
     longest = max((policy.max_wait for policy in _on(alias, terms)), default=timedelta(0))
     if longest >= 2 * server.deadlock_timeout:

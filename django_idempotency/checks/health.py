@@ -31,6 +31,7 @@ from ..storage.ages import claims_in_flight, needs_review, span, stale_for, with
 from ..storage.base import skip_unreadable
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog
+from .encryption import missing_encryption_keys
 from .failures import failing_endpoints, failing_keys
 from .ids import found, short_id
 
@@ -48,6 +49,7 @@ HEALTH = {
     "W052": "Let vacuum keep up",
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
+    "W074": "Keep encryption keys",
     "W073": "Mend what keeps failing",
     "W070": "Mend what keeps failing",
     "W071": "Mend what keeps failing",
@@ -72,12 +74,14 @@ _MOST_DEAD = 250_000
 _SOME_DEAD, _NO_VACUUM = 10_000, timedelta(minutes=10)
 
 
-def health(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+def health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterator[CheckMessage]:
     """Judge a database whose tables exist and can be read."""
     yield from _sweeper(connection.alias)
     yield from _reviews(connection.alias)
     yield from _unanswered_calls(connection.alias)
     yield from _unsent_tasks(connection.alias)
+    if with_encryption:
+        yield from missing_encryption_keys(connection.alias, is_thorough=_is_checking_deployment())
     yield from failing_keys(connection.alias)
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
         yield from failing_endpoints()
@@ -92,12 +96,16 @@ def weighed(message: CheckMessage) -> CheckMessage:
     Only ``check --deploy`` stops at each of them. Many containers run ``check --database`` and ``migrate`` when they
     start, and must start even if a key needs review. If a fault keeps a migration from being applied, that one fails.
     """
-    if sys.argv[1:2] == ["check"] and "--deploy" in sys.argv and short_id(message) in HEALTH:
+    if _is_checking_deployment() and short_id(message) in HEALTH:
         return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     # Tests that send no key need no migrations of this app.
     if (is_migrating() and short_id(message) in HEALTH) or (is_testing() and short_id(message) == "E032"):
         return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
     return message
+
+
+def _is_checking_deployment() -> bool:
+    return sys.argv[1:2] == ["check"] and "--deploy" in sys.argv
 
 
 def is_testing() -> bool:

@@ -1,9 +1,10 @@
 """Show the state of the store: keys in flight, stale and held, how far partitions reach, and signs of broken clients.
 
 It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
-needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, or the
-database is read-only. The last lines name the points of docs/how-to/production.md that are not done. Signs of broken
-clients do not change the status. manage.py check --database finds the same faults, and all others.
+needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right
+or an encryption key is missing, or the database is read-only. The last lines name the points of
+docs/how-to/production.md that are not done. Signs of broken clients do not change the status. manage.py check
+--database finds the same faults, and all others.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ def run(output: Output, options: Options) -> None:
 def _inspect(report: StatusReport) -> None:
     alias = report.database
     # First, because a fault may be the reason why the rest cannot be read.
-    report.faults = find_health_faults(alias)
+    report.faults = find_health_faults(alias, with_encryption=True)
     report.gauges, report.claims = gauges(connections[alias]), count_claims(alias)
     with suppress(history.CountsUnavailable):
         report.last_sweep = history.last_sweep(alias)

@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..conf import current
 from .schema import FUNCTIONS
+from .standbys import PRIMARY
 
 
 @dataclass(frozen=True)
@@ -20,6 +21,8 @@ class Server:
     deadlock_timeout: timedelta
     statement_timeout: timedelta
     """How long a statement of this role may take; zero for no limit."""
+    denied_for_standby: str | None
+    """The signature of the function by which answers wait for a standby, if this role needs it and may not call it."""
 
 
 @dataclass(frozen=True)
@@ -31,13 +34,20 @@ class Layout:
     may_create: bool
 
 
-_SERVER = """
+_SERVER = f"""
 SELECT
     pg_is_in_recovery() OR current_setting('transaction_read_only')::boolean,
     current_setting('transaction_isolation'),
     current_setting('deadlock_timeout')::interval,
-    current_setting('statement_timeout')::interval
-"""
+    current_setting('statement_timeout')::interval,
+    (
+        -- Not by its signature, which has a fourth argument from PostgreSQL 17 on.
+        SELECT oid::regprocedure::text FROM pg_proc
+        WHERE proname = 'pg_logical_emit_message' AND pronamespace = 'pg_catalog'::regnamespace
+            AND proargtypes[2] = 'text'::regtype AND NOT has_function_privilege(oid, 'EXECUTE')
+            AND {PRIMARY} IS NOT NULL
+    )
+"""  # noqa: S608 - nothing of a caller's
 
 _MISSING = """
 SELECT 'the partitioned table ' || name

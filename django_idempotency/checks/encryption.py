@@ -1,0 +1,48 @@
+"""Notice that an encryption key was removed while stored data still needs it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from django.core.checks import CheckMessage
+from django.db import connections
+from django.db.models import QuerySet
+
+from ..conf import current
+from ..core.states import State
+from ..models import IdempotencyKey
+from ..retention.chunks import split
+from ..storage.ages import claims_in_flight
+from ..storage.dialects import Now
+from ..storage.encryption_ids import needed_by_records, needed_by_staged_tasks
+from .ids import found
+
+# No index has the encryption key, and monitoring asks every minute. A key that one record in a thousand needs is in a
+# sample of this size with a probability of 99%.
+_SAMPLE = 5000
+
+
+def missing_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMessage]:
+    """:param is_thorough: read all sealed records instead of a sample, if the project uses encryption."""
+    listed = {key.id for key in current().ENCRYPTION_KEYS or ()}
+    chunks = split(connections[alias]) if is_thorough and listed else [_sample_sealed(alias)]
+    needed = {
+        "sealed records": {each for chunk in chunks for each in needed_by_records(chunk.filter(expires_at__gt=Now()))},
+        "claims in flight": set(needed_by_records(claims_in_flight(alias))),
+        "staged tasks": set(needed_by_staged_tasks(alias)),
+    }
+    for key_id in sorted({each for ids in needed.values() for each in ids} - listed):
+        users = " and ".join(name for name, ids in needed.items() if key_id in ids)
+        yield found(
+            "W074",
+            f"On {alias!r}, {users} need the encryption key with the id {key_id.hex()}, which is missing.",
+            "Put it back at the end of IDEMPOTENCY['ENCRYPTION_KEYS']. Until then, retries that need it get 503, and "
+            "such operations and tasks wait.",
+        )
+
+
+def _sample_sealed(alias: str) -> QuerySet[IdempotencyKey]:
+    """Ids are hashes, so the lowest ones belong to records of every age and endpoint."""
+    sealed = IdempotencyKey.objects.using(alias).filter(state=State.SEALED.value)
+    last = sealed.order_by("id").values_list("id", flat=True)[_SAMPLE - 1 : _SAMPLE].first()
+    return sealed.filter(id__lte=last) if last else sealed
