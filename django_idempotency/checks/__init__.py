@@ -57,6 +57,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
     terms = terms_of(protections)
     messages = [
         *views.not_in_force(in_use),
+        *views.chosen_ids(in_use),
         *views.wrapped_by_atomic(in_use),
         *(fault for protection in protections for fault in views.terms(protection)),
         *(fault for alias in current().DATABASES for fault in settings.isolation_level(alias, terms)),

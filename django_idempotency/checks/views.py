@@ -43,7 +43,6 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
     if drf is not None:
         for where, what, hint in sorted({fault for view in views for fault in drf.find_faults(view)}):
             yield found("E020", f"It {what}, which has no effect.", hint, where)
-    yield from chosen_ids(views)
 
 
 def chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
@@ -51,7 +50,7 @@ def chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
     for view in views:
         if drf and drf.lets_clients_choose_automatic_id(view):
             yield found(
-                "W080",
+                "W082",
                 "create_by_put lets clients choose a primary key that the database also assigns. A later POST fails "
                 "if a client has taken the next number, or the last one.",
                 "Set lookup_field to a unique field that the database does not number, such as a UUIDField. If only "

@@ -16,7 +16,7 @@ from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
 from ..core.values import as_stored
-from .answers import Answer, Declined, OperationChanged, ResultNotStorable
+from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
 from .terms import note_terms
@@ -67,8 +67,8 @@ def run(
         ) from declined
     if claim.sealed is None or not isinstance(answer, Answer):
         raise MisusedOperation(f"The operation {definition.name!r} must return op.finish(...).")
-    if compensating and is_retry:
-        raise OutcomeUnknown  # The caller must not go on, say, to ship the order. The next retry gets the replay.
+    if compensating and is_retry and not claim.row.scope.endswith(f":{RUN}"):
+        raise OutcomeUnknown  # The view must not go on, say, to ship the order. The next retry gets the replay.
     return answer
 
 

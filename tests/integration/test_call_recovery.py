@@ -7,11 +7,22 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown
 from django_idempotency.core.policy import PolicyError
-from django_idempotency.operations import DidNotHappen, Happened, MisusedOperation, NotExecuted, Operation, System
+from django_idempotency.http import idempotent_view
+from django_idempotency.operations import (
+    DidNotHappen,
+    Happened,
+    MisusedOperation,
+    NotExecuted,
+    Operation,
+    System,
+    operation,
+)
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.testing import recover_operations, run_operation
+from django_idempotency.testing.operations import let_time_pass
 from tests.support.checkouts import Checkout
 
 
@@ -216,3 +227,17 @@ def test_a_retry_before_stale_after_sends_again_instead_of_trusting_a_refusal(wo
     checkout.wait(checkout.send().retry_after)
     checkout.behaviour = "accept"
     assert checkout.send().status == 201
+
+
+@pytest.mark.wide
+def test_a_view_does_not_go_on_after_its_retry_has_reversed_the_payment(db, no_operations, rf):
+    pay = operation("tests.reversed", void=lambda op: op.finish(dict, status=409))(
+        lambda op: op.call("charge", Mock(side_effect=TimeoutError))
+    )
+    ship, statuses = Mock(), []
+    view = idempotent_view(mode=IdempotencyMode.PHASED, scope=lambda _: "ann", endpoint="pay")(lambda _: ship(pay()))
+    for _ in range(3):
+        response = view(rf.post("/", headers={"Idempotency-Key": "order-1"}))
+        statuses.append(response.status_code)
+        let_time_pass("default", timedelta(minutes=1))
+    assert (statuses, response.content, ship.called) == ([503, 503, 409], b"{}", False)

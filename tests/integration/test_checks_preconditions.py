@@ -19,7 +19,7 @@ pytestmark = pytest.mark.wide
 def test_a_put_that_chooses_an_automatic_primary_key_is_reported(settings, attributes, warns):
     attributes = {"queryset": Group.objects.all(), "create_by_put": True, **attributes}
     serve(settings, None, routes(PreconditionMixin, **attributes))
-    assert ("W080" in map(short_id, check_views())) == warns
+    assert ("W082" in map(short_id, check_views())) == warns
 
 
 def test_cors_must_allow_the_headers_of_preconditions_only_if_a_view_has_them(settings):

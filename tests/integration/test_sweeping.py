@@ -719,8 +719,6 @@ def test_a_reversal_that_has_begun_goes_on_whoever_comes(workshop, takes_keys):
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
     fails.clear()
-    with pytest.raises(OutcomeUnknown):  # so that the caller does not go on as after a payment
-        workshop.run(called, amount=5)
     assert workshop.run(called, amount=5).data == {"status": "voided", "amount": 5}
     assert [step for step, _ in workshop.sent] == ["authorise", "void"]
     assert workshop.effects == ["given back", "reserved"]
@@ -796,8 +794,6 @@ def test_with_that_the_reversal_has_begun(workshop):
     with pytest.raises(KeyboardInterrupt):
         workshop.sweep()
     workshop.lapse()
-    with pytest.raises(OutcomeUnknown):
-        workshop.run(called, amount=5)
     assert workshop.run(called, amount=5).data == {"voided": "c-1"}
     assert [step for step, _ in workshop.sent] == ["authorise", "authorise", "void"]
 
