@@ -57,24 +57,32 @@ class _Ignoring(int):
 
 
 class RecordingProducer(Producer):
-    """Keeps what Celery publishes for a task. It never connects."""
+    """Keeps what Celery publishes for a task during one call of ``apply_async()``. It never connects."""
 
     def __init__(self, task: Any) -> None:
         super().__init__(task.app.connection_for_write(), auto_declare=False)  # type: ignore[no-untyped-call]
         self.published: list[dict[str, Any]] = []
         self._task = task
+        self._has_returned = False
         self._ignore_result = task.ignore_result
 
     def apply_async(self, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> None:
         # Unless the result is ignored, Celery subscribes to it. An outage of Redis would then fail the transaction.
         self._ignore_result = options.get("ignore_result", self._ignore_result)
         self._task.apply_async(args, kwargs, **options | {"producer": self, "ignore_result": _Ignoring(1)})
+        self._has_returned = True
 
     def publish(self, body: Any, **arguments: Any) -> None:  # type: ignore[override]
         headers = dict(arguments["headers"])
         if isinstance(headers.get("ignore_result"), _Ignoring):
             headers["ignore_result"] = self._ignore_result
-        self.published.append(arguments | {"body": body, "headers": headers})
+        arguments |= {"body": body, "headers": headers}
+        if not self._has_returned:
+            self.published.append(arguments)
+            return
+        # A base class has put the call off, so nobody would read this message from the list.
+        with self._task.app.producer_or_acquire() as producer:
+            producer.publish(**arguments)
 
 
 _ENTITIES: dict[str, Any] = {"queue": Queue, "exchange": Exchange, "binding": binding}

@@ -1,6 +1,6 @@
 """Let Celery build the message of a task now, and publish it later.
 
-So routers, base classes and receivers of signals run in the request, whose trace, user or tenant they may attach.
+So routers and receivers of signals run in the request, whose trace, user or tenant they may attach.
 """
 
 from __future__ import annotations
@@ -8,11 +8,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from django.db import connections
 from kombu import serialization
 
 from ..internals import celery
-from ..internals.django import db
 
 Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
@@ -22,18 +20,20 @@ class Unroutable(Exception):
     """The broker has no queue for the message, and would drop it."""
 
 
+def may_capture_before_commit(task: Any) -> bool:
+    """Return ``False`` if an override could take a lock or send by itself, which a rollback would not undo."""
+    methods = (task.apply_async, task.app.send_task)
+    if any(hasattr(each, "assert_called") for each in methods):  # A test expects the call after the COMMIT.
+        return False
+    # The wrappers of tracing packages keep the module of what they wrap.
+    is_plain = all(getattr(each, "__module__", "").startswith("celery.") for each in methods)
+    return bool(getattr(task, "build_before_commit", is_plain))
+
+
 def capture(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> list[Publication]:
     """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
     recorder = celery.RecordingProducer(task)
-    hooks_before = {each: len(db.hooks_of(each)) for each in connections.all(initialized_only=True)}
     recorder.apply_async(args, kwargs, options)
-    if not recorder.published:
-        # Many base classes put apply_async() off until the COMMIT, which is too late to store the message.
-        for connection, count in hooks_before.items():
-            hooks = db.hooks_of(connection)
-            while len(hooks) > count:
-                _, hook, _ = hooks.pop(count)
-                hook()
     return [_serialize(task.app, each) for each in recorder.published]
 
 

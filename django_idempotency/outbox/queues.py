@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,7 +20,7 @@ from ..core.arguments import signature_of
 
 _DJANGO = "django"
 _CELERY_CALL = "celery"
-"""The arguments of a task that has no message: it is eager, or version 0.2 has staged it."""
+"""The arguments of a task that is eager, overrides ``apply_async()``, or was staged by version 0.2."""
 _CELERY_MESSAGE = "celery-message"
 """Version 0.2 takes any unknown kind for ``django.tasks``. It keeps these rows, because they have no "run_after"."""
 
@@ -40,10 +41,6 @@ class BrokerUnreachable(Exception):
     """The broker refuses connections, or does not answer."""
 
 
-class _NothingPublished(Exception):
-    """The class or the app of a task has dropped its message, or sends it in another way."""
-
-
 @dataclass(frozen=True)
 class Message:
     send: Callable[[Producers], object]
@@ -52,6 +49,12 @@ class Message:
     """Identifies where it goes. ``None`` if the calling thread sends it, as it does an eager task."""
     propagates: bool = False
     """Whether the code that has committed gets the error of the task."""
+
+
+@dataclass(frozen=True)
+class UnbuiltMessage:
+    build: Callable[[], tuple[str, bytes]]
+    """Calls ``apply_async()``, and returns the kind and the bytes to store in the place of the call."""
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
@@ -64,11 +67,6 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
             return _pack_celery(task, args, kwargs, staged_id)
         if hasattr(task, "enqueue"):
             return _DJANGO, *_pack_django(task, args, kwargs, staged_id)
-    except _NothingPublished:
-        raise TypeError(
-            f"The task {task.name} cannot be staged: its apply_async() has published nothing to the producer that it "
-            "was given. Use a base class that passes on each call with all its options. To skip duplicates, use @once."
-        ) from None
     except (ImportError, RecursionError, TypeError, ValueError) as error:
         raise TypeError(
             f"The task {task.name} cannot be staged: {error}. Define it at the top of a module, and pass what its "
@@ -77,7 +75,7 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
     raise TypeError(f"stage() takes a task of Celery or django.tasks, not a {type(task).__name__}.")
 
 
-def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message:
+def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
     if kind == _CELERY_MESSAGE:
         return _unpack_celery_message(name, packed)
     if kind == _CELERY_CALL:
@@ -128,6 +126,8 @@ def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], stage
     from kombu.exceptions import EncodeError, SerializerNotInstalled
     from kombu.utils.json import dumps
 
+    from .celery_messages import capture, may_capture_before_commit
+
     options = {}
     if isinstance(task, dict):  # a signature
         if task["subtask_type"] or "task_id" in task["options"]:
@@ -141,11 +141,16 @@ def _pack_celery(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], stage
     run = getattr_static(task.__class__, "run").__get__(task, task.__class__)
     kwargs = _complete(signature_of(run), args, kwargs, staged_id, check=task.typing)
     try:
-        # A test that has put a mock in the place of apply_async() expects the call after the COMMIT.
-        if task.app.conf.task_always_eager or hasattr(task.apply_async, "assert_called"):
-            kind, content = _CELERY_CALL, _describe_call(task, args, kwargs, options)
+        is_early = not task.app.conf.task_always_eager and may_capture_before_commit(task)
+        if is_early and (publications := capture(task, args, kwargs, options | {"task_id": staged_id})):
+            kind, content = _CELERY_MESSAGE, {"publications": publications}
+        elif is_early and hasattr(task, "build_before_commit"):
+            raise ImproperlyConfigured(
+                f"The task {task.name} has build_before_commit, but its apply_async() has published nothing to the "
+                "producer that it was given. Remove that attribute, or pass each call on at once with all its options."
+            )
         else:
-            kind, content = _CELERY_MESSAGE, _describe_message(task, args, kwargs, options | {"task_id": staged_id})
+            kind, content = _CELERY_CALL, _describe_call(task, args, kwargs, options)
     except (EncodeError, SerializerNotInstalled) as error:
         raise TypeError(str(error)) from error
     return kind, task.name, dumps({"path": path} | content).encode()  # type: ignore[no-untyped-call]
@@ -156,16 +161,8 @@ def _describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[s
 
     serializer = options.get("serializer", task.serializer)
     body = serialization.dumps((args, kwargs), serializer)  # type: ignore[no-untyped-call]
-    return {"options": options} | ({"args": args, "kwargs": kwargs} if serializer == "json" else {"body": body})
-
-
-def _describe_message(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
-    from .celery_messages import capture
-
-    publications = capture(task, args, kwargs, options)
-    if not publications:
-        raise _NothingPublished
-    return {"publications": publications}
+    arguments = {"args": args, "kwargs": kwargs} if serializer == "json" else {"body": body}
+    return {"options": options, "staged_at": time.time()} | arguments
 
 
 def _find_celery_task(name: str, module: str, attribute: str) -> Any:
@@ -186,14 +183,16 @@ def _unpack_celery_message(name: str, packed: bytes) -> Message:
     from kombu.utils.json import loads
 
     content = loads(packed)  # type: ignore[no-untyped-call]
+    if not content["publications"]:  # Its base class has dropped it as a duplicate, or sends it in another way.
+        return Message(lambda _: None, None)
     app = _find_celery_task(name, *content["path"]).app
     if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
         raise ImproperlyConfigured("The task was staged for a broker, but this process has task_always_eager.")
     return Message(partial(_publish, app, content["publications"]), app)
 
 
-def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message:
-    from kombu.utils.json import loads
+def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
+    from kombu.utils.json import dumps, loads
 
     from .celery_messages import capture
 
@@ -204,7 +203,16 @@ def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message:
     if app.conf.task_always_eager:
         options["throw"] = True  # A task that fails is kept, whether its error propagates or not.
         return Message(lambda _: task.apply_async(args, kwargs, **options), None, app.conf.task_eager_propagates)
-    return Message(lambda producers: _publish(app, capture(task, args, kwargs, options), producers), app)
+
+    def build() -> tuple[str, bytes]:
+        age = int(time.time() - call.get("staged_at", time.time()))
+        for option in ("countdown", "expires"):
+            if age > 0 and isinstance(seconds := options.get(option, getattr(task, option, None)), int | float):
+                options[option] = seconds - age
+        content = {"path": call["path"], "publications": capture(task, tuple(args), kwargs, options)}
+        return _CELERY_MESSAGE, dumps(content).encode()  # type: ignore[no-untyped-call]
+
+    return UnbuiltMessage(build)
 
 
 def _decode_arguments(task: Any, content_type: str, encoding: str, body: bytes | str) -> Any:

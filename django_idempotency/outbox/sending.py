@@ -14,15 +14,15 @@ from django.db import connections
 
 from ..core.errors import OutcomeUnknown
 from ..core.processes import per_process
-from ..encryption import decrypt
+from ..encryption import decrypt, encrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage import staged_tasks
 from ..storage.errors import error_class
 from ..storage.standbys import require_replicated
 from .background import BackgroundSender
-from .queues import BrokerUnreachable, Message, unpack
-from .tenants import send_in_schemas
+from .queues import BrokerUnreachable, Message, UnbuiltMessage, unpack
+from .tenants import call_in_schemas
 from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")
@@ -55,9 +55,9 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
     try:
         if patience.is_replicated is None:
             patience.is_replicated = _is_replicated(alias)
-        if not patience.is_replicated:
+        if not patience.is_replicated or (message := _read_own(alias, row)) is None:
             return
-        message, began = _read(row), time.monotonic()
+        began = time.monotonic()
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
         if message.broker is None or connections[alias].in_atomic_block:
             error = try_to_send(message, {})
@@ -106,7 +106,7 @@ def _send_rows(
             staged_tasks.give_back(alias, rows)
             counted["tasks_kept"] += len(rows)
             break
-        attempts = _send_batch(rows)
+        attempts = _send_batch(alias, rows)
         _record(alias, attempts)
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
@@ -124,12 +124,12 @@ def _is_replicated(alias: str) -> bool:
     return True
 
 
-def _send_batch(rows: Sequence[StagedTask]) -> Attempts:
+def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
     attempts: Attempts = {}
     by_broker: dict[object, dict[StagedTask, Message]] = defaultdict(dict)
     for row in rows:
         try:
-            message = _read(row)
+            message = _read_taken(alias, row)
         except Exception as error:  # noqa: BLE001 - a deployment may bring the task, or the key to decrypt it
             attempts[row] = error
         else:
@@ -142,11 +142,41 @@ def _send_batch(rows: Sequence[StagedTask]) -> Attempts:
     return attempts
 
 
-def _read(row: StagedTask) -> Message:
+def _read_own(alias: str, row: StagedTask) -> Message | None:
+    """Return the message of a task that this thread has staged, or None if it is left to a sweeper."""
+    _, message = _read(row)
+    if isinstance(message, Message):
+        return message
+    # If a sweeper built it too, a base class could drop that call as a duplicate, and the sweeper would delete the row.
+    if not staged_tasks.take_due(alias, own=[row.pk]):
+        return None
+    try:
+        message = _read_taken(alias, row)
+    except Exception as error:  # noqa: BLE001 - recorded with the task
+        _record(alias, {row: error})
+        return None
+    staged_tasks.leave_to_sender(alias, row)
+    return message
+
+
+def _read_taken(alias: str, row: StagedTask) -> Message:
+    """Return the message of a task. It is built only once, since a base class may drop a second call as a duplicate."""
+    schemas, message = _read(row)
+    if isinstance(message, Message):
+        return message
+    row.kind, built = call_in_schemas(schemas, message.build)
+    row.message = encrypt(schemas + b"\n" + built, bound_to=str(row.pk))
+    staged_tasks.save_message(alias, row)
+    return _read_taken(alias, row)
+
+
+def _read(row: StagedTask) -> tuple[bytes, Message | UnbuiltMessage]:
     staged_id = str(row.pk)
     schemas, _, call = decrypt(bytes(row.message), bound_to=staged_id).partition(b"\n")
     message = unpack(row.kind, row.name, call, staged_id)
-    return replace(message, send=partial(send_in_schemas, schemas, message.send))
+    if isinstance(message, Message):
+        message = replace(message, send=partial(call_in_schemas, schemas, message.send))
+    return schemas, message
 
 
 def _record(alias: str, attempts: Attempts) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import Any
+from typing import Any, TypeVar
 
 from django.db import connections
 
 from ..scopes import connections_of_tenants
-from .queues import Producers
+
+_Result = TypeVar("_Result")
 
 
 def pack_schemas() -> bytes:
@@ -19,11 +20,11 @@ def pack_schemas() -> bytes:
     return json.dumps({each.alias: each.schema_name for each in chosen if hasattr(each, "set_tenant")}).encode()
 
 
-def send_in_schemas(packed: bytes, send: Callable[[Producers], object], producers: Producers) -> None:
+def call_in_schemas(packed: bytes, function: Callable[..., _Result], *args: object) -> _Result:
     with ExitStack() as stack:
         for alias, schema in json.loads(packed).items():
             connection: Any = connections[alias]
             if connection.schema_name != schema:
                 stack.callback(connection.set_tenant, connection.tenant)
                 connection.set_schema(schema)
-        send(producers)
+        return function(*args)

@@ -76,6 +76,14 @@ def give_back(alias: str, rows: Sequence[StagedTask]) -> None:
     _select(alias, rows).update(due_at=Now())
 
 
+def leave_to_sender(alias: str, row: StagedTask) -> None:
+    _select(alias, [row]).update(due_at=_in(_LEFT_TO_SENDER))
+
+
+def save_message(alias: str, row: StagedTask) -> None:
+    _select(alias, [row]).update(kind=row.kind, message=row.message)
+
+
 def postpone(alias: str, row: StagedTask, reason: str) -> None:
     pause = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(row.failures, 10))
     _select(alias, [row]).update(due_at=_in(pause), failures=F("failures") + 1, last_error=reason)

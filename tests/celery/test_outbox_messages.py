@@ -34,6 +34,13 @@ class OnCommitTask(DjangoTask):
         transaction.on_commit(partial(super().apply_async, *args, **options, headers={"tenant": "acme"}))
 
 
+class TenantTask(DjangoTask):
+    tenant = None
+
+    def apply_async(self, *args, **options):
+        return super().apply_async(*args, **options, headers={"tenant": self.tenant})
+
+
 @pytest.fixture
 def make_task(broker, monkeypatch):
     # A busy machine may need more than a second to connect.
@@ -151,6 +158,15 @@ def test_countdown_and_expiry_count_from_the_request(make_task, send, monkeypatc
     delayed, staged = receive(task)
     assert (staged.headers["eta"], staged.headers["expires"]) == (delayed.headers["eta"], delayed.headers["expires"])
     assert staged.properties["expiration"] == ("120000" if send is stage else "70000")
+
+
+def test_a_base_class_with_build_before_commit_attaches_the_context_of_the_request(make_task, send):
+    task = make_task(TenantTask)
+    task.build_before_commit, task.tenant = True, "acme"
+    send(task, 1)
+    task.tenant = None
+    sweep()
+    assert [each.headers["tenant"] for each in receive(task)] == ["acme"]
 
 
 def test_200_tasks_go_out_without_a_sweep_and_the_commit_does_not_wait_for_all(make_task, monkeypatch):

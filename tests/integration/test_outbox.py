@@ -11,6 +11,7 @@ import django
 import pytest
 from celery import Celery, chain
 from celery.contrib.django.task import DjangoTask
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.db import connection, connections, transaction
 from django.urls import reverse
@@ -60,7 +61,7 @@ def pickled_note(value):
     delivered.append(value)
 
 
-@app.task(shared=False, apply_async=lambda *_, **__: None)
+@app.task(shared=False, apply_async=lambda *_, **__: None, build_before_commit=True)
 def debounced(): ...
 
 
@@ -199,7 +200,7 @@ def test_a_role_without_rights_on_the_outbox_sweeps_and_is_monitored():
         cursor.execute(f"REVOKE ALL ON idempotency_staged_task FROM {role}; SET LOCAL ROLE {role}")
         assert send_due("default") == {}
         assert gauges(connection).staged_tasks == 0
-        assert not [each for each in health(connection) if each.id.endswith("W073")]
+        assert not [each for each in health(connection, with_encryption=True) if each.id.endswith("W073")]
         transaction.set_rollback(True)
 
 
@@ -240,17 +241,19 @@ def test_a_message_that_cannot_be_kept_is_refused_when_staged():
     for call in (note.s(object()), note.s("a").set(headers={"user": object()})):
         with pytest.raises(TypeError, match="not JSON serializable"):
             stage(call)
-    with pytest.raises(TypeError, match="published nothing"):
+    with pytest.raises(ImproperlyConfigured, match="published nothing"):
         stage(debounced)
     assert not StagedTask.objects.exists()
 
 
-def test_a_mock_of_apply_async_is_called_once_after_the_commit():
+@pytest.mark.parametrize(("owner", "method"), [(unchecked_note, "apply_async"), (app, "send_task")])
+def test_a_mock_of_celery_is_called_once_after_the_commit(owner, method):
     app.conf.task_always_eager = False
-    with patch.object(unchecked_note, "apply_async") as mock, transaction.atomic():
+    with patch.object(owner, method) as mock, transaction.atomic():
         stage(unchecked_note, "a")
         mock.assert_not_called()
     mock.assert_called_once()
+    assert not StagedTask.objects.exists()
 
 
 def test_an_eager_sweeper_keeps_a_message_for_a_broker():
