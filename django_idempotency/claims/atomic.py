@@ -30,7 +30,6 @@ from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
 from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
-from ..storage.galera import may_be_lost_race
 from ..storage.round_trips import savepoint_on
 from ..storage.standbys import require_replicated
 from ..storage.transactions import has_lost_session, is_begun, require_commit
@@ -89,7 +88,7 @@ class TransactionalClaim(Claim):
             self.undo_writes()
         except DatabaseFailure:
             # The project gets the error of its handler. The broken transaction is rolled back at the end.
-            if not may_be_lost_race(self.store.alias, error):  # That has undone them already.
+            if not self.store.may_be_lost_race(error):  # That has undone them already.
                 logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
         # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
         if self.block.connection.connection is not driver and not self._has_closed_connection:

@@ -50,7 +50,6 @@ from ..storage.errors import (
     sqlstate,
     transient_cause,
 )
-from ..storage.galera import has_lost_race
 from ..storage.resets import Resets
 from ..storage.transactions import is_busy
 from .blocks import Block
@@ -301,7 +300,7 @@ class Claim:
 
     def refuse_if_outrun(self, error: BaseException) -> None:
         """:raises InProgress: ``error`` has rolled back this attempt, and one on another node has the key."""
-        if has_lost_race(self.store.alias, self.row, error):
+        if self.store.has_lost_race(self.row, error):
             self.ended = RequestOutcome.CONFLICT
             raise InProgress from error
 

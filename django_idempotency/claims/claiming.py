@@ -37,7 +37,6 @@ from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_sessions
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
-from ..storage.galera import has_lost_race
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
 from ..storage.transactions import is_used
@@ -113,7 +112,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         if isinstance(error, DatabaseFailure) and not is_of_project:
             attempt.give_up(without_arguments(error))  # A guessed secret could be tested against the fingerprint.
             drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
-            refusal = InProgress() if has_lost_race(alias, row, error) else StoreUnavailable(error_class(error))
+            refusal = InProgress() if attempt.store.has_lost_race(row, error) else StoreUnavailable(error_class(error))
             if isinstance(refusal, StoreUnavailable):
                 _log_outage(alias, error)
             reporter.report_arrival(outcome_of(refusal))

@@ -18,7 +18,7 @@ from django.db import Error as DatabaseFailure
 
 from ..conf import current
 from ..core.processes import per_process
-from ..storage import leases
+from ..storage import store_for
 from ..storage.connecting import background_connection, background_round
 from ..storage.errors import JUST_MOVING, sqlstate
 
@@ -151,7 +151,8 @@ class _Renewer:
                 renewals.remove(renewal)
             if not renewals:
                 return
-            possible = renewals if leases.renewable(connection) else [each for each in renewals if not each.lease]
+            can_renew = store_for(alias).can_renew(connection)
+            possible = [each for each in renewals if can_renew or not each.lease]
             owned = _still_owned(connection, possible) if possible else set()
             if len(possible) < len(renewals):
                 logger.warning(
@@ -169,13 +170,14 @@ def _find_hanging(connection: Any, renewals: list[Renewal]) -> list[Renewal]:
     """Return those whose owner has had RENEWAL_CAP, and has no open transaction."""
     now = time.monotonic()
     slow = [each for each in renewals if now >= each.trusted_until]
-    at_work = leases.sessions_in_transaction(connection) if slow else set()
+    at_work = store_for(connection.alias).sessions_in_transaction(connection) if slow else set()
     return [each for each in slow if each.session not in at_work]
 
 
 def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
+    leases = [(each.id, each.owner_token, each.lease) for each in renewals]
     try:
-        return leases.renew(connection, [(each.id, each.owner_token, each.lease) for each in renewals])
+        return store_for(connection.alias).renew(connection, leases)
     except DatabaseFailure as error:
         # One of the claims was sealed at this moment. The others still need their renewal.
         if sqlstate(error) != JUST_MOVING:

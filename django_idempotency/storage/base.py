@@ -36,6 +36,10 @@ def first_never() -> datetime:
     return as_kept(NEVER - timedelta(days=1))
 
 
+Lease = tuple[UUID, UUID, float]
+"""The id of a claim, its owner token, and the seconds to renew it for."""
+
+
 class Store(Protocol):
     """The keys on one database. Durations are in seconds.
 
@@ -195,6 +199,34 @@ class Store(Protocol):
 
     def find(self, id: UUID) -> Record | None:
         """Return the record, expired or not. It proves what was committed, and is no answer to a claim."""
+        ...
+
+    def may_be_lost_race(self, error: BaseException | None) -> bool:
+        """Return ``True`` if ``error`` has rolled back the whole transaction in favour of another one."""
+        ...
+
+    def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:
+        """Return ``True`` if a rival on another node of a cluster has the key after ``error``. Roll back first."""
+        ...
+
+    # The thread that renews leases passes its own connection, because those of the owners are in use.
+
+    def can_renew(self, connection: Any) -> bool:
+        """Return ``True`` if an owner on such a connection can seal a record whose lease was renewed.
+
+        Under a stricter isolation level than READ COMMITTED it cannot: the renewed row is newer than its snapshot.
+        """
+        ...
+
+    def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
+        """Extend leases, without waiting for a row that is locked.
+
+        :returns: the ids that still have this owner token, also of rows that were locked.
+        """
+        ...
+
+    def sessions_in_transaction(self, connection: Any) -> set[int]:
+        """Return the sessions that have a transaction open, or none if the database lets a transaction hang."""
         ...
 
 

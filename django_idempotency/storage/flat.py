@@ -17,6 +17,7 @@ from django.db import OperationalError, connections, models, transaction
 from ..core.contexts import contextmanager
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
 from ..models import IdempotencyKey
+from .base import Lease
 from .errors import sqlstate
 from .portable import PortableStore
 from .postgres import PostgresStore
@@ -34,6 +35,12 @@ INSERT INTO idempotency_key (
     %(claimed_at)s, %(lease_expires_at)s, 0
 ) ON CONFLICT (id) DO NOTHING
 """
+
+_OWNED = "SELECT id FROM idempotency_key WHERE id = %s AND owner_token = %s AND state = 'in_flight'"
+_RENEW = f"""
+UPDATE idempotency_key SET lease_expires_at = statement_timestamp() + make_interval(secs => %s)
+WHERE id IN ({_OWNED} FOR NO KEY UPDATE SKIP LOCKED)
+"""  # noqa: S608 - nothing of a caller's
 
 # Lets SET LOCAL reach the workers. PostgreSQL without Citus accepts the name, and ignores it.
 _PROPAGATE = "set_config('citus.propagate_set_commands', 'local', true)"
@@ -81,6 +88,15 @@ class FlatStore(PortableStore):
     def now(self) -> float:
         return self._server.now()
 
+    def can_renew(self, connection: Any) -> bool:
+        return self._server.can_renew(connection)
+
+    def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
+        return {lease[0] for lease in leases if _renew(connection, *lease)}
+
+    def sessions_in_transaction(self, connection: Any) -> set[int]:
+        return self._server.sessions_in_transaction(connection)
+
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
 
@@ -117,3 +133,11 @@ class FlatStore(PortableStore):
         with connections[self.alias].cursor() as cursor:
             cursor.execute(statement)
             return cursor.fetchone()[0] if cursor.description else None
+
+
+def _renew(connection: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
+    with connection.cursor() as cursor:
+        cursor.execute(_RENEW, (float(seconds), id, owner_token))
+        if not cursor.rowcount:
+            cursor.execute(_OWNED, (id, owner_token))
+        return bool(cursor.rowcount)

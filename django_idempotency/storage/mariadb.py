@@ -11,16 +11,17 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import OperationalError, connections, models, transaction
+from django.db import Error as DatabaseFailure, OperationalError, connections, models, transaction
 
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
 from ..internals.django import db
 from ..models import IdempotencyKey
-from .dialects import DIALECTS
-from .errors import sqlstate
-from .galera import catch_up
+from .base import Lease
+from .dialects import DIALECTS, Now
+from .errors import find_first_failure, sqlstate
+from .galera import catch_up, is_node
 from .portable import PortableStore
 from .transactions import send_past_wrappers
 
@@ -177,6 +178,29 @@ class MariaDBStore(PortableStore):
             cursor.execute(_NOW)
             return float(cursor.fetchone()[0])
 
+    def may_be_lost_race(self, error: BaseException | None) -> bool:
+        return isinstance(error, DatabaseFailure) and sqlstate(find_first_failure(error)) == "40P01"
+
+    def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:
+        connection = connections[self.alias]
+        if not self.may_be_lost_race(error) or connection.in_atomic_block:
+            return False
+        rivals = self._keys.filter(id=claim.id).exclude(owner_token=claim.owner_token)
+        try:
+            catch_up(connection)
+            # The rollback may have brought back an expired record.
+            return is_node(connection) and rivals.exclude(expires_at__lte=Now()).exists()
+        except DatabaseFailure:
+            return False  # A node that loses the quorum ends its transactions with the same error.
+
+    def can_renew(self, connection: Any) -> bool:
+        connection.ensure_connection()
+        return bool(connection.isolation_level == "read committed")
+
+    def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
+        with connection.cursor() as cursor:
+            return {lease[0] for lease in leases if _is_renewed(cursor, *lease)}
+
 
 def _require_read_committed(connection: Any) -> None:
     """Check the level of the session. If a driver connects anew behind Django's back, it has the server's default.
@@ -233,16 +257,6 @@ SET STATEMENT innodb_lock_wait_timeout = 0 FOR
 UPDATE idempotency_key SET lease_expires_at = utc_timestamp(6) + INTERVAL %s * 1000000 MICROSECOND
 WHERE id = %s AND owner_token = %s AND state = 'in_flight'
 """
-
-
-def renewable(connection: Any) -> bool:
-    connection.ensure_connection()
-    return bool(connection.isolation_level == "read committed")
-
-
-def renew(connection: Any, leases: list[tuple[UUID, UUID, float]]) -> set[UUID]:
-    with connection.cursor() as cursor:
-        return {lease[0] for lease in leases if _is_renewed(cursor, *lease)}
 
 
 def _is_renewed(cursor: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:

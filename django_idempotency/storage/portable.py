@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta, timezone
 from functools import partial
+from typing import Any
 from uuid import UUID
 
 from django.db import IntegrityError, connections, models, transaction
@@ -30,7 +31,7 @@ from ..core.states import (
 )
 from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
-from .base import COLUMNS, NEVER, as_kept, record_from, skip_unreadable
+from .base import COLUMNS, NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .schema import refuse_format_1
 
@@ -244,6 +245,21 @@ class PortableStore:
 
     def find(self, id: UUID) -> Record | None:
         return _found(self._keys.filter(id=id), self._now())
+
+    def may_be_lost_race(self, error: BaseException | None) -> bool:
+        return False
+
+    def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:
+        return False
+
+    def can_renew(self, connection: Any) -> bool:
+        return False
+
+    def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
+        raise NotImplementedError
+
+    def sessions_in_transaction(self, connection: Any) -> set[int]:
+        return set()
 
     def _standing(self, id: UUID, now: datetime) -> Record | None:
         """Return the record that prevents a new claim: one in flight, or a sealed one that has not expired."""

@@ -32,7 +32,7 @@ from ..core.states import (
 )
 from ..internals.django.db import count_savepoints, takes_several, wrappers_of
 from ..internals.psycopg import awaits_begin, execute_with_begin
-from .base import NEVER, as_kept, record_from, skip_unreadable
+from .base import NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .errors import JUST_MOVING, sqlstate, transient_cause
 from .round_trips import execute_second, may_send_commit, stopped_before_commit
@@ -91,6 +91,21 @@ _BEFORE_SEAL = "idempotency_before_seal"
 
 # How often a statement is sent that meets a serialization failure each time.
 _TRIES = 20
+
+# A row may be locked because its owner is sealing it, or because its expired lease is being taken over. SKIP LOCKED
+# keeps that from delaying the renewal of all other leases.
+_RENEW = """
+WITH lease (id, owner_token, seconds) AS (SELECT * FROM unnest(%s::uuid[], %s::uuid[], %s::float8[])),
+free AS (
+    SELECT id, seconds FROM idempotency_key_in_flight AS k JOIN lease USING (id, owner_token)
+    FOR NO KEY UPDATE OF k SKIP LOCKED
+),
+renewed AS (
+    UPDATE idempotency_key_in_flight AS k SET lease_expires_at = clock_timestamp() + make_interval(secs => free.seconds)
+    FROM free WHERE k.id = free.id
+)
+SELECT id FROM idempotency_key_in_flight JOIN lease USING (id, owner_token)
+"""
 
 # Whether the transactions of a session begin as READ COMMITTED. Each session is asked once.
 _reads_committed: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
@@ -297,6 +312,33 @@ class PostgresStore:
     def find(self, id: UUID) -> Record | None:
         found = self._row(_FIND, (id,))
         return None if found is None else _record(id, *found)
+
+    def may_be_lost_race(self, error: BaseException | None) -> bool:  # noqa: ARG002
+        return False
+
+    def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:  # noqa: ARG002
+        return False
+
+    def can_renew(self, connection: Any) -> bool:
+        # Open no transaction to ask. If the process were frozen in one, it would keep a connection of a pooler.
+        with connection.cursor() as cursor:
+            if (configured := connection.connection.isolation_level) is not None:
+                return bool(configured.name == "READ_COMMITTED")
+            cursor.execute("SHOW default_transaction_isolation")
+            return bool(cursor.fetchone()[0] == "read committed")
+
+    def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
+        ids, tokens, seconds = zip(*leases, strict=True)
+        with connection.cursor() as cursor:
+            # psycopg refuses a list that has both an int and a float.
+            cursor.execute(_RENEW, (list(ids), list(tokens), [float(each) for each in seconds]))
+            return {row[0] for row in cursor.fetchall()}
+
+    def sessions_in_transaction(self, connection: Any) -> set[int]:
+        with connection.cursor() as cursor:
+            # Every role can read this view, which is not so with the times in pg_stat_activity.
+            cursor.execute("SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock'")
+            return {row[0] for row in cursor.fetchall()}
 
     def _changed(self, statement: str, arguments: tuple[Any, ...]) -> int:
         """Return how many rows a statement changed that is conditional on the owner token."""

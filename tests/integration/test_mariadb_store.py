@@ -22,7 +22,6 @@ from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.states import ClaimVersion, Sealing, State, Verdict
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import chunks, pruning
-from django_idempotency.storage import leases
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
 from django_idempotency.storage.errors import is_out_of_reach, transient_cause
 from django_idempotency.storage.transactions import require_whole
@@ -223,7 +222,7 @@ def test_nobody_waits_to_take_or_to_renew_a_claim_that_is_being_sealed(keys, riv
         assert rival.store.take_seen(seen, claim.owner_token, lease=1.0) is None
         assert not rival.store.release_seen(seen, whatever_happened=True)
         with own_connection(rival.alias) as connection:
-            assert leases.renew(connection, [(claim.id, claim.owner_token, 60.0)]) == {claim.id}
+            assert keys.store.renew(connection, [(claim.id, claim.owner_token, 60.0)]) == {claim.id}
     assert rival.store.find(claim.id).response == CREATED
 
 
@@ -231,8 +230,8 @@ def test_a_lease_is_renewed_for_its_owner_alone(keys):
     mine, lost = keys.own(new_claim(lease=5.0)), keys.own(new_claim(lease=5.0))
     with own_connection(keys.alias) as connection:
         due = [(mine.id, mine.owner_token, 60.0), (lost.id, mine.owner_token, 60.0)]
-        assert leases.renewable(connection)
-        assert leases.renew(connection, due) == {mine.id}
+        assert keys.store.can_renew(connection)
+        assert keys.store.renew(connection, due) == {mine.id}
     assert keys.store.find(mine.id).lease_left > 20
     assert keys.store.find(lost.id).lease_left < 6
 
@@ -244,7 +243,7 @@ def test_under_repeatable_read_atomic_is_refused_and_leased_works(backend, begin
     begin(alias, IdempotencyMode.LEASED, "repeatable").finish(HandlerResult(201, lambda: CREATED))
     assert begin(alias, IdempotencyMode.LEASED, "repeatable").response == CREATED
     with own_connection(alias) as connection:
-        assert not leases.renewable(connection)
+        assert not Keys(alias).store.can_renew(connection)
 
 
 @pytest.mark.wide
@@ -430,7 +429,7 @@ def test_a_project_may_store_uuids_as_text(backend, keys, monkeypatch):
     store_as("char(32)")
     try:
         mine, expired = keys.own(new_claim()), keys.sealed(new_claim(), retention=-7200.0)
-        assert leases.renew(connections[keys.alias], [(mine.id, mine.owner_token, 60.0)]) == {mine.id}
+        assert keys.store.renew(connections[keys.alias], [(mine.id, mine.owner_token, 60.0)]) == {mine.id}
         list(pruning.prune(keys.alias))
         assert keys.count(expired) == 0
     finally:

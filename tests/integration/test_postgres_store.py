@@ -15,7 +15,6 @@ from django_idempotency.claims import renewal
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import create_partitions, read_intervals
-from django_idempotency.storage import leases
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.errors import sqlstate
 from tests.support.crowds import Crowd
@@ -266,7 +265,7 @@ def test_a_renewal_does_not_keep_its_owner_from_recording_an_answer(shared_lab, 
     claim = owner.own(new_claim())
     strict = Keys(shared_lab.session(server={"default_transaction_isolation": level}))
     with owner.atomic():
-        leases.renew(connections[owner.alias], [(claim.id, claim.owner_token, 60.0)])
+        owner.store.renew(connections[owner.alias], [(claim.id, claim.owner_token, 60.0)])
         advanced = crowd.start(strict.advance, claim)
         shared_lab.until_waiting()
     assert advanced.result(PATIENT) is True
@@ -306,7 +305,7 @@ def test_a_lease_is_renewed_for_its_owner_alone(owner):
     mine, lost, gone = (owner.own(new_claim(lease=5.0)) for _ in range(3))
     owner.release(gone)
     with own_connection(owner.alias) as connection:
-        renewed = leases.renew(
+        renewed = owner.store.renew(
             connection,
             [(mine.id, mine.owner_token, 60.0), (lost.id, mine.owner_token, 60.0), (gone.id, gone.owner_token, 60.0)],
         )
@@ -319,7 +318,7 @@ def test_a_lease_is_renewed_for_its_owner_alone(owner):
 def test_one_round_can_end_a_lease_and_renew_another(owner):
     ended, running = (owner.own(new_claim(lease=5.0)) for _ in range(2))
     with own_connection(owner.alias) as connection:
-        leases.renew(connection, [(ended.id, ended.owner_token, 0), (running.id, running.owner_token, 60.0)])
+        owner.store.renew(connection, [(ended.id, ended.owner_token, 0), (running.id, running.owner_token, 60.0)])
     assert owner.store.find(ended.id).lease_left <= 0
     assert owner.store.find(running.id).lease_left > 20
 
@@ -330,23 +329,23 @@ def test_renewing_rows_of_which_one_is_being_sealed_renews_the_others_at_once(ow
     with own_connection(rival.alias) as connection:
         with owner.atomic():
             owner.seal(moving)
-            assert leases.renew(connection, due) == {moving.id, staying.id}
+            assert owner.store.renew(connection, due) == {moving.id, staying.id}
         assert owner.store.find(staying.id).lease_left > 20
-        assert leases.renew(connection, due) == {staying.id}
+        assert owner.store.renew(connection, due) == {staying.id}
 
 
 @pytest.mark.full
 def test_a_row_that_moved_away_during_the_renewal_costs_the_others_nothing(owner, rival, monkeypatch):
     moving, staying = (owner.own(new_claim(lease=5.0)) for _ in range(2))
     due = [renewal.Renewal(rival.alias, each.id, each.owner_token, 60.0, 1e9) for each in (moving, staying)]
-    renew = leases.renew
+    renew = owner.store.renew
 
     def meets_a_move(connection, due):
         if any(each[0] == moving.id for each in due):
             raise OperationalError from psycopg.errors.SerializationFailure("already moved to another partition")
         return renew(connection, due)
 
-    monkeypatch.setattr(leases, "renew", meets_a_move)
+    monkeypatch.setattr(owner.store, "renew", meets_a_move)
     with own_connection(rival.alias) as connection:
         assert renewal._still_owned(connection, due) == {moving.id, staying.id}, "any conflict has this error"
         assert renewal._still_owned(connection, due[:1]) == {moving.id}
@@ -766,7 +765,7 @@ def test_a_publication_of_all_tables_does_not_stop_claims_from_moving(lab):
         successor = rival_of(claim)
         assert keys.take_over(claim, successor)
         with own_connection(keys.alias) as connection:
-            assert leases.renew(connection, [(claim.id, successor.owner_token, 30.0)]) == {claim.id}
+            assert owner.store.renew(connection, [(claim.id, successor.owner_token, 30.0)]) == {claim.id}
         assert keys.seal(successor, retention=0.0) is Sealing.SEALED
         again = keys.own(rival_of(claim))
         assert keys.release(again)
