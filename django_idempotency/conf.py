@@ -137,6 +137,9 @@ SETTINGS: dict[str, Setting] = {
         "Callable from request to the owner of the key. None: the authenticated user owns it.",
         importable=True,
     ),
+    "ALLOW_ANONYMOUS": _policy(
+        "allow_anonymous", False, "Run the request of an anonymous caller unprotected, instead of refusing it."
+    ),
     "MODE": _policy("mode", IdempotencyMode.ATOMIC, "Which transactions the claim, the effect and the seal share."),
     "RETENTION": _policy("retention", timedelta(days=1), "How long a sealed record answers retries."),
     "REQUIRED": _policy("required", True, "Refuse a request without a key."),

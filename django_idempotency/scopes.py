@@ -1,4 +1,4 @@
-"""Find the principal of a request. ``by_user`` and ``by_credential`` are for the ``scope`` of a policy."""
+"""Find the principal of a request. The functions that begin with ``by_`` are for the ``scope`` of a policy."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from functools import cache
 from hashlib import sha256
 from inspect import ismethod
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
 from django.conf import settings
+from django.contrib.sessions.backends import signed_cookies
 from django.core.exceptions import ValidationError
 from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections, router
@@ -26,7 +27,7 @@ from django.utils.module_loading import import_string
 
 from .internals.django.requests import would_authenticate
 
-__all__ = ["by_credential", "by_user", "name_user"]
+__all__ = ["by_credential", "by_user", "by_user_or_session", "name_user", "remember_guest"]
 
 logger = logging.getLogger("django_idempotency")
 
@@ -91,6 +92,11 @@ def by_user(request: Any) -> str | None:
     return name_user(user) if getattr(user, "is_authenticated", False) and not _is_guest(request) else None
 
 
+def is_authenticated(request: Any) -> bool:
+    """Return ``True`` if the request has a user, even one without an id, ``False`` otherwise."""
+    return bool(getattr(getattr(request, "user", None), "is_authenticated", False)) and not _is_guest(request)
+
+
 def name_user(user: Any) -> str | None:
     """Return a user as scopes name them, such as ``auth.user:5``, or None if the user has no permanent id."""
     pk = _read_id(user, "pk")
@@ -126,6 +132,58 @@ def _is_guest(request: Any) -> bool:
     # A permission may have set another user, whose class may inherit from that of strangers.
     may_be_guest = not isinstance(make, type) or make in (type(request.user), request.user.__class__)
     return may_be_guest and getattr(request, "successful_authenticator", True) is None
+
+
+GUEST_NAME = "_idempotency_guest_name"
+"""The attribute in which a session keeps the name of its guest, or None, until the request ends."""
+
+_GUEST_ID = "_idempotency_guest_id"
+"""The key of a random value in the session of a guest."""
+
+_KEY_OF_DJANGO = re.compile(r"[a-z0-9]{32}")
+
+
+def by_user_or_session(request: Any) -> str | None:
+    """Return the authenticated user, or else a hash that stands for the session that the client has sent, or None."""
+    if is_authenticated(request):
+        return name_user(request.user)
+    if (session := getattr(request, "session", None)) is None:
+        return None
+    if not hasattr(session, GUEST_NAME):
+        setattr(session, GUEST_NAME, _name_guest(request))
+    name: str | None = getattr(session, GUEST_NAME)
+    return name
+
+
+def remember_guest(request: Any) -> None:
+    """Give a visitor a session, by which ``by_user_or_session`` knows them from their next request on."""
+    if by_user_or_session(request) is None:
+        request.session.setdefault(_GUEST_ID, uuid4().hex)
+
+
+def name_session(secret: str) -> str:
+    # Not by SECRET_KEY, whose rotation would let retries run again.
+    return f"session:{sha256(f'idempotency {secret}'.encode(errors='replace')).hexdigest()[:32]}"
+
+
+def _name_guest(request: Any) -> str | None:
+    session = request.session
+    guest_id = session.get(_GUEST_ID)  # This loads the session, which drops a key that is made up or has expired.
+    if isinstance(session, signed_cookies.SessionStore):
+        # Its key is its content, which changes with each write, and which two visitors can have in common.
+        if guest_id is None:
+            session[_GUEST_ID] = uuid4().hex
+        return name_session(guest_id) if guest_id else None
+    return name_session(session.session_key) if session.session_key and not _has_new_session(request) else None
+
+
+def _has_new_session(request: Any) -> bool:
+    """Return ``True`` if code in front of the view has created the session, so that a retry would get another one."""
+    session = request.session
+    # A key of another form may be derived from a header, as those of django-oscar-api are.
+    if not (session.modified and _KEY_OF_DJANGO.fullmatch(session.session_key)):
+        return False
+    return not any(session.session_key in str(sent) for sent in (*request.COOKIES.values(), *request.headers.values()))
 
 
 def by_credential(request: Any) -> str | None:

@@ -83,6 +83,9 @@ class IdempotencyPolicy:
     :param verify: ``callable(request)`` that returns True if the signature of a request is valid. It can be
         asynchronous, and ``django_idempotency.signatures`` has some. Every other request gets 403 before its key is
         read, also under OBSERVE_ONLY. ``methods`` is then POST by default, and all other methods get 405.
+    :param allow_anonymous: if a caller is not authenticated and the scope has no name for them, run the request
+        unprotected instead of refusing it (403 anonymous-scope). In PHASED mode it is still refused, because its retry
+        would call the other system again.
     """
 
     required: bool | None = None
@@ -104,6 +107,7 @@ class IdempotencyPolicy:
     trust_uuid7: bool | None = None
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
+    allow_anonymous: bool | None = None
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
@@ -204,6 +208,7 @@ class ResolvedPolicy:
     trust_uuid7: bool
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
+    allow_anonymous: bool = False
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -368,4 +373,5 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "trust_uuid7": boolean,
     "compact": boolean,
     "verify": _verifier,
+    "allow_anonymous": boolean,
 }

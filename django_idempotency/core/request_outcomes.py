@@ -55,6 +55,9 @@ class RequestOutcome(str, Enum):
     OBSERVED = "observed"
     """It had a key and ran unprotected, by the setting OBSERVE_ONLY."""
 
+    ANONYMOUS = "anonymous"
+    """It had a key and ran unprotected, because its caller is anonymous and the policy has ``allow_anonymous``."""
+
     RELEASED = "released"
     """It was rolled back, and its key is free again."""
 

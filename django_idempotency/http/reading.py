@@ -26,11 +26,12 @@ from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
 from ..internals.django.requests import parsed_form
 from ..keys import FORM_FIELD
-from ..scopes import by_user, caller_of
+from ..scopes import GUEST_NAME, by_user, caller_of, is_authenticated
 from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, lend, read_body, refuse_partial_form
 from .companions.deliveries import as_delivery
+from .companions.guests import find_former_principal
 from .companions.verification import require_signature
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
@@ -46,12 +47,17 @@ class Reader:
     """The request that the view gets, which may be a wrapper of Django's."""
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
+    is_guest = False
+    """Whether the scope has looked for the caller in the session."""
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         return read_key(self.request, policy.key, self.seen)
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
+
+    def is_anonymous(self) -> bool:
+        return not is_authenticated(self.seen)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         user = principal if principal and policy.scope is None else partial(by_user, self.request)
@@ -82,7 +88,7 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     return KeyedRequest(nobody, str(uuid4()), content, counted_as=found)
 
 
-def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | None:
+def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | None:
     request, seen, policy = reader.request, reader.seen, plan.policy
     try:  # Each step can be code of the project, which may query the database or read the body.
         if (key := reader.read_key(policy)) is None:
@@ -90,6 +96,11 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | None:
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
         principal = lend(request, seen, reader.read_principal, policy)
+        if hasattr(getattr(request, "session", None), GUEST_NAME):
+            reader.is_guest, read_again = True, partial(lend, request, seen, reader.read_principal, policy)
+            principal = find_former_principal(request, plan, key, read_again) or principal
+        if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
+            return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(seen) is None:
             raise AnonymousScope
         scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
@@ -105,6 +116,12 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | None:
     except RecursionError:
         read_body(request)  # This raises only if the body is the cause.
         raise
+
+
+def _may_run_anonymously(policy: ResolvedPolicy, reader: Reader, principal: str | None) -> bool:
+    # A client that sends a key repeats its request after a time-out, and each attempt would begin another operation.
+    is_unnamed = not principal or names_nobody(principal)
+    return is_unnamed and policy.mode is not IdempotencyMode.PHASED and reader.is_anonymous()
 
 
 def _accept_without_key(plan: Plan, request: HttpRequest) -> RequestOutcome:

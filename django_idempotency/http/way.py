@@ -31,6 +31,7 @@ from ..failpoints import hit_failpoint
 from ..signals import report
 from ..storage.errors import is_out_of_reach
 from .bodies import stop_keeping
+from .companions.guests import keep_former_name
 from .companions.sessions import SessionKeeper
 from .plan import Plan
 from .problems import problem_response
@@ -165,6 +166,8 @@ class Door(Reader):
         :raises IdempotencyError: send this error instead.
         """
         if self._way is not None:
+            if self.is_guest:
+                keep_former_name(self.request)
             try:
                 self._way.send(response)
             except StopIteration as end:

@@ -26,7 +26,7 @@ from ..http.plan import plan_for
 from ..http.requests import has_key, read_content
 from ..http.way import Door
 from ..internals.ninja import checks_of, copy_with_checks, handle_errors_by
-from ..scopes import GENERIC, by_credential, by_user, has_doubtful_user
+from ..scopes import GENERIC, by_credential, by_user, by_user_or_session, has_doubtful_user
 from ..storage.errors import is_out_of_reach
 
 _IN_FORCE = "_idempotency_in_force"
@@ -141,6 +141,8 @@ class Guard(Door):
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         """Return what the authentication has found: a user, or an API key. The claims of a token are neither."""
+        if policy.scope is by_user_or_session and not (self._has_set_user() or self._may_be_guest()):
+            return self._find_returned_user()
         if policy.scope not in GENERIC:
             return super().read_principal(policy)
         if self._has_set_user() and self._needs_id_of_user(policy):
@@ -148,6 +150,18 @@ class Guard(Door):
         user = self._find_returned_user()
         auth = getattr(self.request, "auth", None)  # Not earlier: if the user fails, the error report would show it.
         return user or by_credential(SimpleNamespace(user=auth, auth=auth))
+
+    def is_anonymous(self) -> bool:
+        return super().is_anonymous() and self._may_be_guest()
+
+    def _may_be_guest(self) -> bool:
+        """Return ``False`` if the authentication has returned a user or claims. All guests may share an API key."""
+        auth = getattr(self.request, "auth", None)
+        if auth is None or auth is True:
+            return True
+        if hasattr(auth, "is_authenticated"):
+            return not auth.is_authenticated
+        return by_credential(SimpleNamespace(auth=auth)) is not None
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:  # noqa: ARG002
         # Without the API key, which the scope has if it matters: a client may have renewed it.

@@ -34,7 +34,7 @@ from django_idempotency.core.errors import KeyReused, OutcomeUnknown
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body
 from django_idempotency.ninja import idempotent
-from django_idempotency.scopes import GENERIC, by_user
+from django_idempotency.scopes import GENERIC, by_user, by_user_or_session
 from example_project.demo.client import Request
 from example_project.payments.models import Transfer
 from tests.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
@@ -306,7 +306,28 @@ def test_authentication_and_throttles_come_first(site):
     assert rows() == 2
 
 
-@pytest.mark.parametrize("scope", GENERIC)
+@pytest.mark.parametrize("auth", [None, lambda request: "the API key of the storefront"])
+def test_guests_are_told_apart_by_their_sessions(site, settings, auth):
+    settings.IDEMPOTENCY = {"SCOPE": by_user_or_session, "ALLOW_ANONYMOUS": True}
+    api, publish = add_api(site, auth=auth)
+    add_payments(api)
+    publish()
+    for _ in range(2):
+        site.client(None).cookies.clear()
+        without_session, first, again = (site.send(key, {"amount": 5}, to="/api/pay", user=None) for key in "abb")
+        assert without_session.status_code == 200
+        assert_replays(again, first)
+
+
+def test_a_caller_with_claims_is_not_served_as_a_guest(site, settings):
+    settings.IDEMPOTENCY = {"SCOPE": by_user_or_session, "ALLOW_ANONYMOUS": True}
+    api, publish = add_api(site, auth=lambda request: {"sub": "bob"})
+    add_payments(api)
+    publish()
+    assert problem(site.send(to="/api/pay", body={"amount": 5}, user=None)) == "anonymous-scope"
+
+
+@pytest.mark.parametrize("scope", [*GENERIC, by_user_or_session])
 def test_a_user_whom_the_authentication_returns_is_the_caller(site, settings, scope):
     """Whatever the project has chosen for its other views."""
     settings.IDEMPOTENCY = {"SCOPE": scope}

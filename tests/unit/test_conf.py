@@ -72,8 +72,8 @@ def test_a_project_without_the_setting_has_the_defaults(settings):
         ("MAXWAIT", "Did you mean 'MAX_WAIT'?"),
         ("HEADER_NAME", "Did you mean 'HEADER'?"),
         ("DATABASE", "Did you mean 'DATABASES'?"),
-        ("ZZZ", "Known: ADMIN_DATABASES, BODY_CODEC, COUNTS, "),
-        (5, "Known: ADMIN_DATABASES, BODY_CODEC, COUNTS, "),
+        ("ZZZ", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
+        (5, "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
     ],
 )
 def test_an_unknown_key_is_answered_with_the_nearest_name(configure, name, hint):
