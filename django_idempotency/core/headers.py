@@ -31,6 +31,9 @@ PACKED = (":packed", "true")
 RAISED = (":raised", "true")
 """This notes that a status below 400 was made of an exception. Some projects send each refusal with 200."""
 
+PROCESSED = (":processed", "true")
+"""This notes that the body already has the changes of each ``process_template_response`` of the middleware."""
+
 
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None

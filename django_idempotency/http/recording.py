@@ -17,10 +17,12 @@ from django.http import (
 from django.http.response import HttpResponseBase
 from django.utils.translation import get_language
 
+from ..awaiting import awaited
 from ..claims.claim import HandlerResult
-from ..core.headers import RAISED
+from ..core.headers import PROCESSED, RAISED
 from ..core.outcome_rules import declared_status
 from ..core.states import RecordedResponse
+from ..internals.django.handlers import skip_template_hooks, template_hooks_of, watch_handlers
 from ..storage.errors import transient_cause
 from .companions.forms import find_form_errors
 from .companions.sessions import SessionKeeper
@@ -29,6 +31,9 @@ from .responses import discard
 
 _STATUS_OF = {Http404: 404, PermissionDenied: 403, ValidationError: 400, SuspiciousOperation: 400, BadRequest: 400}
 """Django's own exceptions, which a project may render as it likes."""
+
+# The system checks import this module while Django starts, which is before any handler loads its middleware.
+watch_handlers()
 
 
 def render_and_judge(
@@ -45,7 +50,14 @@ def render_and_judge(
     # Before the template, which validates the other forms.
     have_errors = [] if context is None else [*find_form_errors(request, context)]
     render = None if represent else getattr(response, "render", None)
-    final: Any = render() if callable(render) else response
+    final: Any = response
+    of_view = None
+    if callable(render) and template_hooks_of(request):
+        # A middleware may send each error with status 200, so the status of the view decides about the key.
+        of_view = response.status_code, _judge(response, exception)
+        final = _render_with_middleware(request, response)
+    elif callable(render):
+        final = render()
     if not isinstance(final, HttpResponseBase):
         # Code further out may turn it into a success, as Django Ninja does, although nothing is committed.
         raise TypeError(
@@ -54,20 +66,34 @@ def render_and_judge(
         )
     if hasattr(request, "LANGUAGE_CODE"):  # On a replay, LocaleMiddleware would name the language of the retry.
         final.setdefault("Content-Language", get_language() or request.LANGUAGE_CODE)
-    is_success = final.status_code < 400
+    status, judged_as = of_view or (final.status_code, _judge(response, exception))
+    is_success = status < 400
 
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
             session.save_with_effect()
         recorded = plan.capture(represent(final) if represent else final, plan.policy)
-        is_disguised = exception is not None and is_success
+        if of_view and recorded.body is not None:
+            recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
+        is_disguised = exception is not None and final.status_code < 400
         return replace(recorded, headers=(*recorded.headers, RAISED)) if is_disguised else recorded
 
     # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
     # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
-    status = 400 if have_errors and all(have_errors) else final.status_code
-    judged_as = 400 if exception is None and any(have_errors) else _judge(response, exception)
+    status = 400 if have_errors and all(have_errors) else status
+    judged_as = 400 if exception is None and any(have_errors) else judged_as
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
+
+
+def _render_with_middleware(request: HttpRequest, response: Any) -> Any:
+    """Do what Django would do after the view, which is too late for the record. A template may need the middleware."""
+    for hook in template_hooks_of(request):
+        response = awaited(hook(request, response))
+        if response is None:
+            raise ValueError(f"{type(hook.__self__).__name__}.process_template_response must return a response.")
+    final = response.render()
+    skip_template_hooks(final)
+    return final
 
 
 def _find_page_context(response: Any) -> Any:

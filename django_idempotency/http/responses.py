@@ -26,9 +26,10 @@ from django.utils.functional import cached_property
 
 from ..conf import current
 from ..core.errors import ResponseNotStored, without_arguments
-from ..core.headers import SENDFILE, is_header_name, may_be_replayed
+from ..core.headers import PROCESSED, SENDFILE, is_header_name, may_be_replayed
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
+from ..internals.django.handlers import skip_template_hooks, skips_template_hooks
 from ..internals.django.responses import closers_of, copy_marks
 
 logger = logging.getLogger("django_idempotency")
@@ -99,6 +100,8 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
         if is_header_name(name):
             response[name] = value
     _set_url(response)
+    if PROCESSED in original.headers:
+        skip_template_hooks(response)
     if _EXCEPTION in original.headers:
         vars(response)["exception"] = True
     if response.get("Content-Encoding") == "gzip" and not _ACCEPTS_GZIP.search(
@@ -171,6 +174,7 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     replaced = cast("HttpResponse", response)
     replaced.status_code = new.status_code
     replaced.content = new.content
+    skip_template_hooks(replaced, skip=skips_template_hooks(new))
     del replaced["Content-Encoding"]
     del replaced["Content-Length"]  # A server would cut the new content off there.
     if not new.has_header("Content-Type"):

@@ -50,7 +50,7 @@ from example_project.payments.models import Transfer
 
 from .site import KEY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, marks_for_rollback, raises
-from .ways import Reply, api_class, function, viewset
+from .ways import Reply, api_class, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -725,28 +725,6 @@ class TestAccess:
         site.add(viewset(handler, {}))
         assert site.send(user=None).status_code == 401
         assert (handler.entered, records()) == (0, 0)
-
-
-def test_middleware_for_template_responses_meets_a_rendered_one(site, settings):
-    """It is called, but what it changes comes too late: the bytes are recorded."""
-    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.ChangesContext"]
-    template = engines["django"].from_string("{{ word }}")
-    site.add(function(Handling(lambda call: TemplateResponse(call.request, template, {"word": str(effect().pk)})), {}))
-    first = site.send()
-    assert first.content != b"changed"
-    assert_replays(site.send(), first)
-
-
-class ChangesContext:
-    def __init__(self, get_response):
-        self.get_response = get_response
-
-    def __call__(self, request):
-        return self.get_response(request)
-
-    def process_template_response(self, request, response):
-        response.context_data = {"word": "changed"}
-        return response
 
 
 class TestViewsThatDidNotOptIn:
