@@ -31,6 +31,7 @@ from ..failpoints import hit_failpoint
 from ..signals import report
 from ..storage.errors import is_out_of_reach
 from .bodies import stop_keeping
+from .companions import logins  # noqa: F401 - It listens for logins.
 from .companions.guests import keep_former_name
 from .companions.sessions import SessionKeeper
 from .plan import Plan

@@ -5,6 +5,8 @@ from importlib import import_module
 
 import pytest
 from django.conf import settings
+from django.contrib.auth import login
+from django.contrib.auth.models import User
 from django.contrib.sessions.models import Session
 from django.utils import timezone
 
@@ -12,6 +14,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.scopes import by_user_or_session
 from django_idempotency.signals import counted
+from tests.support.recipes import run_recipe
 
 from .site import assert_replays, effect, problem, records, rows
 from .ways import Reply, async_function, bare, function, viewset
@@ -80,7 +83,7 @@ def test_each_guest_orders_once_with_the_old_or_the_new_cookie(site, way):
 def test_a_user_keeps_their_keys_when_the_project_admits_guests(site, settings):
     site.add(function(order, {}))
     first = site.send()
-    settings.IDEMPOTENCY = {"SCOPE": "django_idempotency.scopes.by_user_or_session", "ALLOW_ANONYMOUS": True}
+    settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
     assert_replays(site.send(), first)
     assert send(site).status_code == 201
 
@@ -206,3 +209,20 @@ def test_a_session_that_a_header_names_is_protected_from_its_first_request(site,
     first, again, other = (send(site, headers={"Session-Id": name}) for name in ("one", "one", "two"))
     assert_replays(again, first)
     assert other.json() != first.json()
+
+
+@each("way", [function, async_function, open_viewset])
+def test_each_protected_endpoint_that_logs_somebody_in_is_logged_once(site, way, caplog):
+    user = User.objects.create(username="ann")
+
+    def log_in(call):
+        login(call.django_request, user)
+        return Reply()
+
+    names = [f"{way.__name__}_{name}" for name in ("login", "signup")]
+    for name in names:
+        site.add(way(log_in, {**GUESTS, "endpoint": name}), name)
+    site.add(bare(log_in, {}), "unprotected")
+    for name in [*names, "unprotected"] * 2:
+        assert send(site, new_guest(site), to=f"/{name}/").status_code == 201
+    assert [line.partition(":")[0] for line in caplog.messages if "Leave this view unprotected" in line] == names

@@ -130,11 +130,13 @@ def test_colleagues_share_responses_and_users_without_a_company_do_not(site, mon
     assert rows() == 4
 
 
-def test_each_visitor_who_has_seen_the_form_is_a_caller(site, templates):
+@pytest.mark.parametrize("engine", ["signed_cookies", pytest.param("db", marks=pytest.mark.wide)])
+def test_each_visitor_who_has_seen_the_form_is_a_caller(site, templates, settings, engine):
+    settings.SESSION_ENGINE = f"django.contrib.sessions.backends.{engine}"
     templates["reservation.html"] = ""
-    guide = run_recipe("scopes.md", "def by_visitor")
+    guide = run_recipe("scopes.md", "def show_form")
 
-    @idempotent_view(endpoint="reserve", scope=guide.by_visitor)
+    @idempotent_view(endpoint="reserve", scope=guide.by_user_or_session)
     def reserve(request):
         return HttpResponse(str(effect().pk), status=201)
 
@@ -153,8 +155,10 @@ def test_each_visitor_who_has_seen_the_form_is_a_caller(site, templates):
 
 def test_the_scope_of_a_visitor_lets_nobody_into_their_session(site, templates):
     templates["reservation.html"] = ""
-    guide = run_recipe("scopes.md", "def by_visitor")
-    site.add(idempotent_view(endpoint="reserve", scope=guide.by_visitor)(lambda request: HttpResponse(status=201)))
+    guide = run_recipe("scopes.md", "def show_form")
+    site.add(
+        idempotent_view(endpoint="reserve", scope=guide.by_user_or_session)(lambda request: HttpResponse(status=201))
+    )
     site.add(guide.show_form, "form")
     session_key = site.client(None).get("/form/").cookies["sessionid"].value
     site.send(user=None)

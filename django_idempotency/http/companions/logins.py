@@ -1,0 +1,36 @@
+"""Warn of a protected view that logs somebody in. No system check can know which views do."""
+
+from __future__ import annotations
+
+import logging
+from functools import cache, partial
+from typing import Any
+
+from django.contrib.auth.signals import user_logged_in
+from django.dispatch import receiver
+
+from ...claims.claim import find_current_claim
+from ...core.policy import UNSAFE_METHODS
+from ...core.scope import endpoint_of
+
+logger = logging.getLogger("django_idempotency")
+
+
+@receiver(user_logged_in)
+def _notice_login(**_: Any) -> None:
+    claim = find_current_claim()
+    while claim is not None:  # The view may have called a function under once.
+        endpoint = endpoint_of(claim.row.scope)
+        if endpoint.rpartition(":")[2] in UNSAFE_METHODS:
+            claim.after_end.append(partial(_warn, endpoint))  # Now, a log handler could break the transaction.
+        claim = claim.outer
+
+
+@cache
+def _warn(endpoint: str) -> None:
+    logger.warning(
+        "%s logs somebody in under an idempotency key. A retry gets no session cookie, so a client that loses the "
+        "response stays logged out. Leave this view unprotected, or log in by a request of its own. See "
+        "docs/how-to/scopes.md#logins.",
+        endpoint,
+    )
