@@ -65,8 +65,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
         *views.tenants(protections),
         *views.derived_keys(protections),
         *views.shared_names(protections),
-        *views.template_response_middleware(protections),
-        *unprotected_endpoints(),
+        *unprotected_endpoints(in_use),
     ]
     return list({str(each): each for each in messages}.values())  # Two policies of one view can have the same fault.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from django.core.checks import CheckMessage
@@ -11,10 +11,10 @@ from ..conf import current
 from ..core.fingerprint import EventRules
 from ..core.policy import ResolvedPolicy
 from .ids import found
-from .inspection.plain import ViewInUse, find_unsafe_methods, views_in_use
+from .inspection.plain import Omission, ViewInUse, find_unsafe_methods, views_in_use
 from .terms import drf_inspection, ninja_inspection, protections_of, resolved
 
-_READ_ONLY = (
+READ_ONLY = (
     "django.contrib.flatpages.views.",
     "django.contrib.sitemaps.views.",
     "django.contrib.staticfiles.views.serve",
@@ -30,6 +30,7 @@ class Endpoint:
 
     :param is_protected: requests with a key are protected, or ``get_idempotency_policy`` decides that for each request.
     :param policy: None if the endpoint is not protected, or if the policy depends on the request.
+    :param omission: why ``protect()`` has left it without protection.
     """
 
     url: str
@@ -37,11 +38,16 @@ class Endpoint:
     view: str
     is_protected: bool
     policy: ResolvedPolicy | None
+    omission: Omission | None = None
+
+    @property
+    def is_excluded(self) -> bool:
+        return self.omission is not None and self.omission.is_intended
 
     @property
     def needs_protection(self) -> bool:
-        """``True`` if it has none, and the setting UNPROTECTED does not name it, ``False`` otherwise."""
-        return not self.is_protected and not self.url.startswith(current().UNPROTECTED or ())
+        """``True`` if it has none, and neither ``protect()`` nor UNPROTECTED excludes it, ``False`` otherwise."""
+        return not (self.is_protected or self.is_excluded or self.url.startswith(current().UNPROTECTED or ()))
 
 
 def find_endpoints() -> list[Endpoint]:
@@ -53,7 +59,7 @@ def find_endpoints() -> list[Endpoint]:
         (endpoint.url, endpoint.method, endpoint.view): endpoint
         for view in views_in_use()
         for endpoint in _endpoints_of(view)
-        if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(_READ_ONLY))
+        if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(READ_ONLY))
     }
     return sorted(endpoints.values(), key=lambda each: (each.is_protected, each.url, each.method, each.view))
 
@@ -68,9 +74,18 @@ def find_webhook_endpoints() -> set[str]:
     }
 
 
-def unprotected_endpoints() -> Iterator[CheckMessage]:
-    for each in find_endpoints() if current().UNPROTECTED is not None else ():
-        if each.needs_protection:
+def unprotected_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+    reports_all = current().UNPROTECTED is not None
+    for each in find_endpoints() if reports_all or any(view.omission for view in views) else ():
+        if each.needs_protection and each.omission:
+            yield found(
+                "W083",
+                f"protect() has left {each.url} as it is, so a retry runs again. {each.omission.reason}",
+                "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in "
+                "exclude, or its URL in IDEMPOTENCY['UNPROTECTED'].",
+                each.view,
+            )
+        elif each.needs_protection and reports_all:
             yield found(
                 "W028",
                 f"{each.method} {each.url} is not protected, so a retry runs again.",
@@ -84,10 +99,14 @@ def _endpoints_of(view: ViewInUse) -> Iterator[Endpoint]:
     has_hook = drf is not None and drf.has_policy_hook(view)
     # The methods that the view takes, and what handles each of them.
     names = (ninja and ninja.find_handlers(view)) or dict.fromkeys(find_unsafe_methods(view), view.name)
-    for method in names.keys() & ((current().METHODS - _methods_behind_signatures(view)) | policies.keys()):
+    omitted = view.omission.methods if view.omission else frozenset()
+    expected = current().METHODS | omitted
+    for method in names.keys() & ((expected - _methods_behind_signatures(view)) | policies.keys()):
+        is_protected = has_hook or method in policies
+        omission = view.omission if method in omitted and not is_protected else None
         for url in _urls_of(view):
             policy = None if has_hook else policies.get(method)
-            yield Endpoint(url, method, names[method], has_hook or method in policies, policy)
+            yield Endpoint(url, method, names[method], is_protected, policy, omission)
 
 
 def _methods_behind_signatures(view: ViewInUse) -> set[str]:

@@ -54,7 +54,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
         yield found(
             "E002",
             f"Keys cannot be kept in {vendor!r} ({alias!r}).",
-            "Use PostgreSQL or MariaDB, or SQLite to try it out.",
+            "Use PostgreSQL, MariaDB or MySQL, or SQLite to try it out.",
         )
     # Imported only here: without PostgreSQL, its driver may not be installed.
     if vendor == "postgresql" and not import_string("django.db.backends.postgresql.psycopg_any.is_psycopg3"):

@@ -14,7 +14,7 @@ from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
 from ..http.layers import dotted_path
-from ..scopes import GENERIC, have_tenants_schemas, written_to
+from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
 from .ids import found
 from .inspection.middleware import (
     is_host_read_by_middleware,
@@ -27,6 +27,7 @@ from .settings import follows_key, listed
 from .terms import alias_of, drf_inspection, ninja_inspection, protections_of, resolved
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
+_WITHOUT_TENANT = (*GENERIC, by_user_or_session)
 
 
 def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
@@ -115,7 +116,7 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
             protection.view,
         )
     if policy.scope in GENERIC and not protection.own_scope:
-        yield from _anonymous(protection)
+        yield from () if policy.allow_anonymous else _anonymous(protection)
     elif protection.skips_decorator and policy.verify is None:
         yield found(
             "W045",
@@ -170,8 +171,8 @@ def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
         yield found(
             "W023",
             f"It {why}. The keys of anonymous callers have no scope, so they get 403 anonymous-scope.",
-            "Set a scope in the policy, callable(request) -> str, that is different for each caller, or admit only "
-            "authenticated callers.",
+            "Set a scope in the policy that is different for each caller, such as by_user_or_session, or admit only "
+            "authenticated callers. With allow_anonymous=True, they are served without protection.",
             protection.view,
         )
 
@@ -196,7 +197,7 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
             yield _warn_of_hosts(protection.view)
     defaults = current().resolve(IdempotencyPolicy())
     # More protected views may be in the URLconfs of the hosts, where no check looks.
-    if not schemas and _has_other_urlconfs() and defaults.scope in GENERIC and not _compares_host(defaults):
+    if not schemas and _has_other_urlconfs() and defaults.scope in _WITHOUT_TENANT and not _compares_host(defaults):
         yield _warn_of_hosts("IDEMPOTENCY")
 
 
@@ -219,7 +220,7 @@ def derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
 def _with_generic_scope(protections: Sequence[Protection]) -> Iterator[tuple[Protection, ResolvedPolicy]]:
     for protection in protections:
         policy = resolved(protection)
-        if isinstance(policy, ResolvedPolicy) and not protection.own_scope and policy.scope in GENERIC:
+        if isinstance(policy, ResolvedPolicy) and not protection.own_scope and policy.scope in _WITHOUT_TENANT:
             yield protection, policy
 
 
@@ -274,15 +275,3 @@ def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
                 "decorators below the protection, or set endpoint in each policy."
             )
             yield found("E025", f"{len(views)} {message}", hint, name)
-
-
-def template_response_middleware(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
-    for middleware in middleware_in_use() if protections else ():
-        if hasattr(middleware, "process_template_response"):
-            yield found(
-                "W027",
-                "Responses of protected views are rendered and recorded before this middleware is called, so its "
-                "changes are not sent.",
-                "Change the response in the view, or in process_response, which is called for replays too.",
-                dotted_path(middleware),
-            )

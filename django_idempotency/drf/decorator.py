@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from abc import ABCMeta
 from collections.abc import Callable
-from functools import partial, update_wrapper, wraps
+from functools import partial, wraps
 from inspect import unwrap
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction
 from rest_framework.views import APIView
 
 from ..core.policy import IdempotencyPolicy, build_policy
 from ..http.layers import is_dummy
+from ..http.subclasses import build_subclass, find_argument_taker, is_decorated, rebuild_view
 from ..http.validation import ASYNC_REST, is_ninja_operation
 from .mixin import IdempotencyMixin
 from .policies import Mark, require_in_force
@@ -80,39 +80,9 @@ def _protect_view(view: Any, cls: type[APIView], mark: Mark) -> Any:
         raise TypeError(f"{cls.__name__} has IdempotencyMixin: set its idempotency_policy instead.")
     if hasattr(view, "actions"):
         raise TypeError(f"{cls.__name__} is a viewset: inherit IdempotencyMixin instead.")
-    if taker := _find_argument_taker(cls):
-        # The new view would silently lose the arguments that it has kept, such as a required role.
+    if taker := find_argument_taker(cls, APIView.__mro__):
         raise TypeError(f"{cls.__name__} has {taker} of its own: inherit IdempotencyMixin instead.")
-    plain = cls.as_view(**view.view_initkwargs)
-    if _find_code(view) != _find_code(plain):
-        # The new view would silently lose decorators such as login_required.
+    if is_decorated(view, cls):
         raise TypeError(f"@idempotent goes directly above @api_view: move it below what decorates {cls.__name__}.")
-    # The middleware of django-keycloak-auth knows a function by its qualified name, and lets everybody in otherwise.
-    names = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, "__doc__": cls.__doc__}
     policy = mark.override(getattr(cls, "idempotency_policy", None))
-    protected_class: Any = type(cls.__name__, (IdempotencyMixin, cls), {**names, "idempotency_policy": policy})
-    protected = protected_class.as_view(**view.view_initkwargs)
-    # Only what the mixin changes. A decorator of the project may have changed other marks, such as login_required.
-    own = {name: value for name, value in vars(protected).items() if value is not vars(plain).get(name)}
-    update_wrapper(protected, view)
-    protected.__dict__.update(own)
-    return protected
-
-
-def _find_argument_taker(cls: type) -> str | None:
-    """Name code of the project that may have taken arguments when the class or its view was made."""
-    own = {name for base in cls.__mro__ if base not in (*APIView.__mro__, Generic) for name in vars(base)}
-    for name in ("as_view", "__init_subclass__"):
-        if name in own:
-            return f"an {name}()"
-    return None if type(cls) in (type, ABCMeta) else "a metaclass"
-
-
-def _find_code(view: Any) -> list[Any]:
-    """Return the code of a view and of all functions that it wraps. It is equal for views with the same decorators."""
-    found = []
-    while view is not None:
-        # The type too: a decorator class may pass on the attributes of its view.
-        found.append((type(view), getattr(view, "__code__", None)))
-        view = getattr(view, "__wrapped__", None)
-    return found
+    return rebuild_view(view, cls, build_subclass(cls, IdempotencyMixin, idempotency_policy=policy))

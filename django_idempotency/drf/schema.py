@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from copy import copy, deepcopy
 from dataclasses import dataclass
 from inspect import getattr_static
@@ -27,6 +28,26 @@ def show_contract(cls: type[APIView]) -> None:
     """Let each instance of a view class have a schema that shows the contract."""
     if isinstance(getattr_static(cls, "schema"), ViewInspector) and _may_be_of_spectacular(cls):
         cls.schema = _SchemaDescriptor(vars(cls).get("schema"))  # type: ignore[assignment]
+
+
+def inherit_extension(subclass: type[APIView], original: Any, protect: Callable[[type], type]) -> None:
+    """Let an ``OpenApiViewExtension`` of a class, which ignores subclasses, also describe the one that replaces it.
+
+    :param original: a view of the replaced class.
+    """
+    if not _may_be_of_spectacular(subclass) or "drf_spectacular.openapi" not in sys.modules:
+        return
+    from drf_spectacular.extensions import OpenApiViewExtension
+
+    def view_replacement(self: object) -> type:
+        # drf-spectacular 0.28 looks an extension up by the class.
+        extension = OpenApiViewExtension.get_match(original if hasattr(self, "target_callback") else original.cls)
+        described: Any = protect(extension.view_replacement()) if extension else subclass
+        show_contract(described)
+        return described  # type: ignore[no-any-return]
+
+    # Defining the class registers it.
+    type("Extension", (OpenApiViewExtension,), {"target_class": subclass, "view_replacement": view_replacement})
 
 
 def _may_be_of_spectacular(cls: type[APIView]) -> bool:

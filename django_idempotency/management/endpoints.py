@@ -44,6 +44,7 @@ def _document(endpoint: Endpoint) -> dict[str, Any]:
         "view": endpoint.view,
         "protected": endpoint.is_protected,
         "needs_protection": endpoint.needs_protection,
+        "reason": endpoint.omission.reason if endpoint.omission else None,
         "mode": policy.mode.value if policy else None,
         "required": policy.required if policy else None,
         "retention": policy.retention.total_seconds() if policy else None,
@@ -53,13 +54,14 @@ def _document(endpoint: Endpoint) -> dict[str, Any]:
 def _lines(endpoints: Sequence[Endpoint]) -> Iterator[str]:
     missing = [each for each in endpoints if each.needs_protection]
     protected = [each for each in endpoints if each.is_protected]
-    for title, group in (("Not protected", missing), ("Protected", protected)):
+    excluded = [each for each in endpoints if each.is_excluded]
+    for title, group in (("Not protected", missing), ("Excluded from protect()", excluded), ("Protected", protected)):
         if group:
             yield f"{title}:"
             width = max(len(each.url) for each in group)
             yield from (f"  {each.method:<7}{each.url:<{width}}  {_describe(each)}" for each in group)
     yield f"{len(missing)} of {number_of(len(missing) + len(protected), 'endpoint')} not protected."
-    if exempt := len(endpoints) - len(missing) - len(protected):
+    if exempt := len(endpoints) - len(missing) - len(protected) - len(excluded):
         yield f"{exempt} more need no protection: IDEMPOTENCY['UNPROTECTED'] names them."
     if current().OBSERVE_ONLY:
         yield "IDEMPOTENCY['OBSERVE_ONLY'] is on, so nothing is protected yet."
@@ -67,6 +69,8 @@ def _lines(endpoints: Sequence[Endpoint]) -> Iterator[str]:
 
 def _describe(endpoint: Endpoint) -> str:
     policy = endpoint.policy
+    if endpoint.omission:
+        return f"{endpoint.view}: {endpoint.omission.reason}"
     if policy is None:
         return "as get_idempotency_policy decides" if endpoint.is_protected else endpoint.view
     key = "key required" if policy.required else "key optional"

@@ -7,6 +7,7 @@ from ninja import NinjaAPI
 
 from django_idempotency.checks.endpoints import find_endpoints
 from django_idempotency.ninja import idempotent
+from django_idempotency.urls import protect
 
 
 def read(request): ...
@@ -28,3 +29,13 @@ def test_operations_are_listed_by_their_methods_and_the_pages_of_the_documentati
         ("POST", "/api/both", f"{__name__}.write", False),
         ("POST", "/api/protected", f"{__name__}.protected", True),
     ]
+
+
+def test_protect_names_only_the_operations_without_a_protection_of_their_own(settings):
+    api = NinjaAPI(urls_namespace="under-protect")
+    api.post("/both")(write)
+    api.patch("/both")(idempotent(lambda request: None, endpoint="both"))
+    settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": [path("api/", protect(api.urls))]})
+    left, own = find_endpoints()
+    assert "Django Ninja" in left.omission.reason
+    assert (own.is_protected, own.omission) == (True, None)

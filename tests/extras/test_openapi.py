@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from django.urls import path
 from drf_spectacular.drainage import GENERATOR_STATS
+from drf_spectacular.extensions import OpenApiViewExtension
 from drf_spectacular.generators import SchemaGenerator
 from drf_spectacular.openapi import AutoSchema
 from drf_spectacular.utils import OpenApiResponse, extend_schema, extend_schema_view
@@ -28,6 +29,7 @@ from django_idempotency.conf import current
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http.openapi import with_contract
 from django_idempotency.ninja import idempotent as idempotent_operation
+from django_idempotency.urls import protect
 
 KEY = "Idempotency-Key"
 
@@ -141,6 +143,34 @@ def generate(settings):
 
 def keys_of(operation):
     return [each for each in operation.get("parameters", []) if each["name"] == KEY]
+
+
+def described_by_an_extension():
+    class Extension(OpenApiViewExtension):
+        target_class = view(APIView)
+
+        def view_replacement(self):
+            return view(self.target_class, post=described(handle()))
+
+    return Extension.target_class.as_view()
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: described(view(APIView, schema=ProjectSchema(), __doc__="All orders.")).as_view(),
+        lambda: view(ViewSet, create=described(handle("create"))).as_view({"post": "create"}),
+        lambda: described(api_view(["POST"])(api_function)),
+        described_by_an_extension,
+    ],
+    ids=["class", "viewset", "function", "extension"],
+)
+def test_protect_adds_only_the_contract_to_the_schema(generate, make):
+    before = generate(make)
+    after = generate(lambda: protect([path("", make())])[0].callback)
+    policy, problem = current().resolve(IdempotencyPolicy()), {"$ref": "#/components/schemas/IdempotencyProblem"}
+    assert "402" in before["post"]["responses"]
+    assert after == before | {"post": with_contract(before["post"], policy, problem)}
 
 
 def test_protected_views_show_the_contract(generate, subtests):

@@ -63,7 +63,7 @@ from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
 from django_idempotency.routers import KeyRouter
-from django_idempotency.scopes import GENERIC, by_user
+from django_idempotency.scopes import GENERIC, by_user, by_user_or_session
 from example_project.payments.models import Account
 from tests.support.recipes import run_recipe
 from tests.support.tables import each
@@ -183,7 +183,7 @@ def test_every_id_has_a_heading_and_every_heading_an_id():
 
 def test_every_id_is_tested():
     files = [*Path(__file__).parent.glob("test_checks*.py"), *REPOSITORY.glob("tests/clusters/test_*.py")]
-    files.append(Path(__file__).with_name("test_outbox.py"))
+    files += map(Path(__file__).with_name, ["test_outbox.py", "test_protected_urls.py"])
     mine = "\n".join(file.read_text() for file in files)
     assert {each for each in IDS if f'"{each}"' not in mine} == set()
 
@@ -1048,6 +1048,10 @@ class TestAnonymousScope:
         assert len(messages) == 2
         assert ids(messages) == {"W023"}
 
+    def test_a_policy_that_allows_anonymous_callers_gets_no_warning(self, of_views):
+        policy = IdempotencyPolicy(allow_anonymous=True)
+        assert of_views(_Protected.as_view(permission_classes=(), idempotency_policy=policy)) == []
+
     def test_an_explicit_scope_settles_it(self, of_views, settings):
         class ByHook(_Protected):
             permission_classes = ()
@@ -1114,18 +1118,6 @@ def __getattr__(name):
 
         return type(name, (AuthenticationMiddleware,), {})
     raise AttributeError(name)
-
-
-class TemplateMiddleware:
-    def __init__(self, get_response):
-        self.get_response = get_response
-
-    def __call__(self, request):
-        return self.get_response(request)
-
-    def process_template_response(self, request, response):
-        response.data = {"added": True}
-        return response
 
 
 class RevisionMiddleware:
@@ -1255,6 +1247,8 @@ class TestProjects:
             assert of_views(idempotent_view(scope=by_header)(_plain)) == []
             settings.IDEMPOTENCY = {"SCOPE": by_user}
             assert ids(of_views(*views)) == {"E024"}, "it has no tenant either"
+            settings.IDEMPOTENCY = {"SCOPE": by_user_or_session}
+            assert ids(of_views(*views)) == {"E024"}
             settings.IDEMPOTENCY = {"SCOPE": by_header}
             assert of_views(*views) == []
         finally:
@@ -1414,22 +1408,6 @@ class TestProjects:
         router.register("things", Things, basename="thing")
         settings.ROOT_URLCONF = Site(router.urls)
         assert check_views() == []
-
-    def test_template_response_middleware_comes_too_late(self, of_views, settings):
-        settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.TemplateMiddleware"]
-        assert of_views(_Unprotected.as_view()) == []
-        (message,) = of_views(_Protected.as_view())
-        assert ids([message]) == {"W027"}
-        assert message.obj.endswith("TemplateMiddleware")
-
-    @pytest.mark.django_db
-    def test_and_so_it_is(self, of_views, settings, client, django_user_model):
-        settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.TemplateMiddleware"]
-        of_views(_Protected.as_view(), _Unprotected.as_view())
-        client.force_login(django_user_model.objects.create(username="ann"))
-        answers = [client.post("/0/", headers={"Idempotency-Key": "one"}).content for _ in range(2)]
-        assert answers == [b"", b""]
-        assert client.post("/1/").content != b""
 
 
 class _Odd:

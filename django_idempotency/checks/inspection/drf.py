@@ -130,7 +130,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers or declared}))})",
         policy=policy,
         endpoints=frozenset((f"{endpoint}:{name}" if actions else endpoint, method) for method, name in handlers),
-        identity=id(cls),
+        identity=id(plain.original_of(cls)),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),

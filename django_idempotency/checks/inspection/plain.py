@@ -26,6 +26,19 @@ from ...internals.python import defining_module
 
 
 @dataclass(frozen=True)
+class Omission:
+    """Why ``protect()`` has left a URL pattern as it is.
+
+    :param methods: those that it would have protected.
+    :param is_intended: the URL is excluded, by the project or by default.
+    """
+
+    reason: str
+    methods: frozenset[str]
+    is_intended: bool
+
+
+@dataclass(frozen=True)
 class ViewInUse:
     """A view in the URLconf.
 
@@ -39,6 +52,7 @@ class ViewInUse:
     view: Any
     routes: tuple[str, ...]
     is_in_admin: bool
+    omission: Omission | None = None
 
     @property
     def name(self) -> str:
@@ -110,11 +124,26 @@ def views_in_use() -> list[ViewInUse]:
     """Return each view of ROOT_URLCONF once. Other URLconfs (``request.urlconf``) are not checked."""
     if not getattr(settings, "ROOT_URLCONF", None):
         return []
-    found: dict[int, ViewInUse] = {}
-    for callback, route, is_in_admin in _find_callbacks(get_resolver()):
-        known = found.get(id(callback)) or ViewInUse(callback, _find_view(callback), (), is_in_admin)
-        found[id(callback)] = replace(known, routes=(*known.routes, route))
+    found: dict[tuple[int, Omission | None], ViewInUse] = {}
+    for view in _find_views(get_resolver()):
+        known = found.get(key := (id(view.callback), view.omission))
+        found[key] = replace(known, routes=known.routes + view.routes) if known else view
     return list(found.values())
+
+
+def inspect_view(callback: Any) -> ViewInUse:
+    """Return a view without its place in the URLconf."""
+    return ViewInUse(callback, _find_view(callback), (), is_in_admin=False)
+
+
+def omission_of(pattern: object) -> Omission | None:
+    omission: Omission | None = own_attribute(pattern, "idempotency_omission")
+    return omission
+
+
+def original_of(view: Any) -> Any:
+    """Return the class that ``protect()`` has replaced by this one, or else ``view``."""
+    return own_attribute(view, "idempotency_replaces") or view
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:
@@ -135,7 +164,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
                 (policy.endpoint or name, method)
                 for method in methods.intersection(policy.methods or current().METHODS)
             ),
-            identity=id(own_attribute(view.view, "idempotency_identity") or origin),
+            identity=id(own_attribute(view.view, "idempotency_identity") or original_of(origin)),
             asks_middleware=True,
             models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
             meant_for=frozenset(meant_for),
@@ -226,19 +255,21 @@ _HARMLESS = (
 """The decorators of these modules check no access."""
 
 
-def _find_callbacks(resolver: Any, prefix: str = "", *, in_admin: bool = False) -> Iterator[tuple[Any, str, bool]]:
+def _find_views(
+    resolver: Any, prefix: str = "", *, in_admin: bool = False, inherited: Omission | None = None
+) -> Iterator[ViewInUse]:
     for pattern in resolver.url_patterns:
-        route = f"{prefix}{pattern.pattern}"
+        route, omission = f"{prefix}{pattern.pattern}", omission_of(pattern) or inherited
         if isinstance(pattern, URLResolver):
-            yield from _find_callbacks(pattern, route, in_admin=in_admin or _is_admin_site(pattern))
+            yield from _find_views(pattern, route, in_admin=in_admin or _is_admin_site(pattern), inherited=omission)
         elif isinstance(pattern, URLPattern):
-            yield pattern.callback, route, in_admin
+            yield ViewInUse(pattern.callback, _find_view(pattern.callback), (route,), in_admin, omission)
 
 
 def _is_admin_site(resolver: URLResolver) -> bool:
     """Return ``True`` for the URLs of an ``AdminSite``, ``False`` otherwise."""
     # An API for staff may be called "admin" too, and a project may wrap the views of a site. So look for this URL.
-    return resolver.app_name == "admin" and any(route.endswith("jsi18n/") for _, route, _ in _find_callbacks(resolver))
+    return resolver.app_name == "admin" and any(view.routes[0].endswith("jsi18n/") for view in _find_views(resolver))
 
 
 def _find_view(callback: Any) -> Any:

@@ -1,0 +1,367 @@
+"""``protect()`` in the URLconf: what it protects, what stays the same, and what it leaves out."""
+
+from __future__ import annotations
+
+import json
+from functools import partial, wraps
+
+import pytest
+from django.contrib.auth.decorators import login_required
+from django.contrib.auth.mixins import UserPassesTestMixin
+from django.contrib.auth.models import Group, User
+from django.core.exceptions import ImproperlyConfigured, PermissionDenied
+from django.db import connection, transaction
+from django.dispatch import Signal
+from django.http import JsonResponse
+from django.test import Client
+from django.urls import include, path, resolve, reverse
+from django.utils.decorators import method_decorator
+from django.views import View
+from django.views.decorators.csrf import csrf_exempt, csrf_protect
+from django.views.decorators.http import require_POST
+from rest_framework.authentication import SessionAuthentication
+from rest_framework.authtoken.views import ObtainAuthToken
+from rest_framework.decorators import action, api_view, authentication_classes
+from rest_framework.permissions import IsAdminUser, IsAuthenticated
+from rest_framework.routers import DefaultRouter
+from rest_framework.views import APIView
+from rest_framework.viewsets import ViewSetMixin
+
+from django_idempotency import IdempotencyPolicy
+from django_idempotency.checks import check_views
+from django_idempotency.checks.ids import short_id
+from django_idempotency.core.policy import PolicyError
+from django_idempotency.drf import IdempotencyMixin, idempotent
+from django_idempotency.http import idempotent_view
+from django_idempotency.urls import protect
+from tests.integration.test_checks_of_endpoints import command, listed
+from tests.support.recipes import run_recipe
+
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
+
+
+def order(request, **kwargs):
+    return JsonResponse({"id": Group.objects.create(name=str(Group.objects.count())).pk, **kwargs}, status=201)
+
+
+async def async_order(request):
+    return JsonResponse({"id": (await Group.objects.acreate(name="async")).pk}, status=201)
+
+
+@api_view(["POST"])
+@authentication_classes([SessionAuthentication])
+def api_order(request):
+    return order(request)
+
+
+def calls_a_view(request):
+    return Api.as_view()(request)
+
+
+def staff_only(view):
+    @wraps(view)
+    def checked(request, *args, **kwargs):
+        if not request.user.is_staff:
+            raise PermissionDenied
+        return view(request, *args, **kwargs)
+
+    return checked
+
+
+def without_wraps(view):
+    return lambda request: view(request) if request.user.is_staff else JsonResponse({}, status=403)
+
+
+class Base(APIView):
+    authentication_classes = (SessionAuthentication,)
+    permission_classes = (IsAuthenticated,)
+    throttle_classes = ()
+
+
+class Api(Base):
+    def post(self, request, **kwargs):
+        return order(request, **kwargs)
+
+
+class Orders(ViewSetMixin, Base):
+    def create(self, request):
+        return order(request)
+
+    @action(detail=False, methods=["post"], permission_classes=[IsAdminUser])
+    def refund(self, request):
+        return order(request)
+
+
+class Page(View):
+    def post(self, request):
+        return order(request)
+
+    def patch(self, request):
+        return self.post(request)
+
+
+class AsyncPage(View):
+    async def post(self, request):
+        return await async_order(request)
+
+
+class StaffPage(UserPassesTestMixin, Page):
+    def test_func(self):
+        return self.request.user.is_staff
+
+
+class WithRole(Api):
+    @classmethod
+    def as_view(cls, role):
+        return super().as_view()
+
+
+class AnswersInDispatch(View):
+    def dispatch(self, request):
+        return order(request)
+
+
+def namesake(cls, *mixins, **attributes):
+    return type(cls.__name__, (*mixins, cls), {"__module__": __name__, **attributes})
+
+
+def decorated(cls, name, decorator):
+    return method_decorator(decorator, name=name)(namesake(cls))
+
+
+@pytest.fixture
+def serve(settings):
+    def serve(patterns):
+        settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": patterns})
+
+    return serve
+
+
+@pytest.fixture
+def send(client):
+    client.force_login(User.objects.create(username="ann", is_staff=True))
+
+    def send(url="/", method="POST", key="k"):
+        return client.generic(method, url, "{}", "application/json", headers={"Idempotency-Key": key} if key else {})
+
+    return send
+
+
+@pytest.fixture
+def router():
+    router = DefaultRouter()
+    router.register("orders", Orders, basename="order")
+    return router
+
+
+def assert_replayed(first, retry):
+    assert (first.status_code, retry.status_code, retry.get("Idempotent-Replayed")) == (201, 201, "true")
+    assert retry.content == first.content
+
+
+PROTECTED = {
+    "APIView": Api.as_view(),
+    "viewset": Orders.as_view({"post": "create"}),
+    "api_view": api_order,
+    "function": order,
+    "function with harmless decorators": csrf_exempt(require_POST(transaction.atomic(order))),
+    "asynchronous function": async_order,
+    "View": Page.as_view(),
+    "View under csrf_exempt": csrf_exempt(Page.as_view()),
+    "View with an atomic handler": decorated(Page, "post", transaction.atomic).as_view(),
+    "asynchronous View": AsyncPage.as_view(),
+}
+
+
+@pytest.mark.parametrize("kind", PROTECTED)
+def test_a_repeated_request_acts_once(serve, send, kind):
+    serve([path("", protect(include([path("", PROTECTED[kind])])))])
+    assert_replayed(send(), send())
+    assert Group.objects.count() == 1
+    assert check_views() == listed(protected=False) == []
+
+
+@pytest.mark.django_db(transaction=True)
+def test_views_are_protected_under_atomic_requests(serve, send, monkeypatch):
+    monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
+    for kind in ("APIView", "viewset", "function", "View"):
+        serve(protect([path("", PROTECTED[kind])]))
+        assert_replayed(send(), send())
+
+
+def test_one_protected_handler_may_call_another(serve, send):
+    serve(protect([path("", Page.as_view())]))
+    assert_replayed(send(method="PATCH"), send(method="PATCH"))
+
+
+OWN = {
+    "APIView": namesake(Api, IdempotencyMixin).as_view(),
+    "viewset": namesake(Orders, IdempotencyMixin).as_view({"post": "create"}),
+    "api_view": idempotent(api_order),
+    "function": login_required(idempotent_view(order)),
+    "View": idempotent_view(namesake(Page)).as_view(),
+}
+
+
+@pytest.mark.parametrize("kind", OWN)
+def test_a_protection_that_a_view_gets_later_wins_and_keeps_the_keys(serve, send, kind):
+    serve(protect([path("", PROTECTED[kind])], IdempotencyPolicy(required=False)))
+    first = send()
+    assert send(key=None).status_code == 201
+    serve(protect([path("", OWN[kind])], required=False))
+    assert_replayed(first, send())
+    assert send(key=None).status_code == 400
+    assert check_views() == []
+
+
+FOR_STAFF = {
+    "argument of as_view": Api.as_view(permission_classes=[IsAdminUser]),
+    "argument of an action": Orders.as_view({"post": "refund"}, **Orders.refund.kwargs),
+    "dispatch of an APIView": decorated(Api, "dispatch", staff_only).as_view(),
+    "dispatch of a viewset": decorated(Orders, "dispatch", staff_only).as_view({"post": "create"}),
+    "dispatch of a View": decorated(Page, "dispatch", staff_only).as_view(),
+    "access mixin": StaffPage.as_view(),
+}
+
+
+@pytest.mark.parametrize("kind", FOR_STAFF)
+def test_a_replay_checks_access_again(serve, send, kind):
+    serve(protect([path("", FOR_STAFF[kind])]))
+    assert_replayed(send(), send())
+    User.objects.update(is_staff=False)
+    assert send().status_code == 403
+
+
+def test_only_a_view_that_was_exempt_from_csrf_checks_is_exempt(serve):
+    serve(protect([path("a", Page.as_view()), path("b", csrf_exempt(Page.as_view()))], required=False))
+    assert [Client(enforce_csrf_checks=True).post(url).status_code for url in ("/a", "/b")] == [403, 201]
+
+
+LEFT = {
+    "login_required function": (login_required(order), "skip one of its decorators"),
+    "csrf_protect function": (csrf_protect(order), "skip one of its decorators"),
+    "function under an unknown decorator": (staff_only(order), "skip one of its decorators"),
+    "function under one without wraps": (without_wraps(order), "skip one of its decorators"),
+    "decorated handler": (decorated(Page, "post", staff_only).as_view(), "skip one of its decorators"),
+    "csrf_protect handler": (decorated(Page, "post", csrf_protect).as_view(), "skip one of its decorators"),
+    "open APIView": (decorated(Api, "post", staff_only).as_view(permission_classes=[]), "skip one of its decorators"),
+    "login_required handler": (decorated(Api, "post", login_required).as_view(), "checks access inside"),
+    "decorated APIView": (staff_only(Api.as_view()), "would be lost"),
+    "decorated viewset": (staff_only(Orders.as_view({"post": "create"})), "would be lost"),
+    "csrf_protect View": (csrf_protect(Page.as_view()), "would be lost"),
+    "APIView under a decorator without wraps": (without_wraps(Api.as_view()), "would be lost"),
+    "own as_view": (WithRole.as_view(role="clerk"), "an as_view() of its own"),
+    "own dispatch": (AnswersInDispatch.as_view(), "without calling a handler"),
+    "atomic APIView": (decorated(Api, "dispatch", transaction.atomic).as_view(), "atomic() is around"),
+    "atomic View": (decorated(Page, "dispatch", transaction.atomic).as_view(), "atomic() is around"),
+    "non_atomic_requests": (transaction.non_atomic_requests(Api.as_view()), "non_atomic_requests"),
+    "lambda": (lambda request: order(request, shop=1), "no name of its own"),
+    "partial": (partial(order, shop=1), "no name of its own"),
+    "function that calls a view": (calls_a_view, "calls another view"),
+}
+
+
+@pytest.mark.parametrize("kind", LEFT)
+def test_a_view_that_cannot_be_protected_stays_as_it_is_and_is_named_with_the_reason(serve, kind):
+    view, reason = LEFT[kind]
+    serve(protect([path("", view, name="odd")]))
+    assert resolve("/").func is view
+    (warning,) = check_views()
+    assert short_id(warning) == "W083"
+    assert reason in warning.msg
+    printed, status = command("--all-protected")
+    assert (reason in printed, status) == (True, 3)
+    assert reason in json.loads(command("--json")[0])["endpoints"][0]["reason"]
+
+    serve(protect([path("", view, name="odd")], exclude=["odd"]))
+    assert (check_views(), command("--all-protected")[1]) == ([], 0)
+
+
+def test_an_access_check_that_a_url_pattern_adds_is_kept(serve, client):
+    pattern = path("", include([path("", order)]))
+
+    def resolve_for_staff(url, resolve=pattern.resolve):
+        match = resolve(url)
+        match.func = staff_only(match.func)
+        return match
+
+    pattern.resolve = resolve_for_staff
+    serve(protect([pattern]))
+    assert client.post("/").status_code == 403
+    assert "URL pattern has code of its own" in check_views()[0].msg
+
+
+def test_names_namespaces_and_arguments_stay(serve, send):
+    inner = include(([path("<int:pk>/", Api.as_view(), {"a": 1}, name="order")], "orders"))
+    serve([path("api/", protect(include(([path("o/", inner, {"b": 2})], "shop"), namespace="v1")))])
+    assert reverse("v1:orders:order", args=[7]) == reverse("shop:orders:order", args=[7]) == "/api/o/7/"
+    assert send("/api/o/7/").json().items() >= {"pk": 7, "a": 1, "b": 2}.items()
+
+
+def test_a_url_can_still_be_reversed_by_its_view(serve):
+    inner = protect([path("a/<int:pk>/", order)])
+    serve([path("api/", protect(include([path("in/", include(inner)), path("b/", api_order)])))])
+    assert (reverse(order, args=[7]), reverse(api_order)) == ("/api/in/a/7/", "/api/b/")
+
+
+def test_the_same_patterns_can_be_included_with_other_policies_or_none(serve, send, router):
+    urls = include([*router.urls, path("page/", Page.as_view()), path("function/", order)])
+    serve([path("a/", protect(urls)), path("b/", protect(urls, required=False)), path("c/", urls)])
+    assert [send(f"/{each}/orders/", key=None).status_code for each in "abc"] == [400, 201, 201]
+    assert send("/c/orders/").content != send("/c/orders/").content
+    assert check_views() == []
+
+
+def test_a_view_still_sees_its_own_class(serve, send):
+    signal, heard = Signal(), []
+
+    class Sends(Api):
+        def post(self, request):
+            signal.send(sender=self.__class__)
+            return super(self.__class__, self).post(request)
+
+    signal.connect(lambda sender, **_: heard.append(sender), sender=Sends, weak=False)
+    serve(protect([path("", Sends.as_view())]))
+    assert_replayed(send(), send())
+    assert heard == [Sends]
+
+
+@pytest.mark.parametrize("exclusion", ["pay", "cards:pay", "shop:cards:pay", "cards:*", Api, PROTECTED["APIView"]])
+def test_an_excluded_url_stays_unprotected_also_under_an_outer_call(serve, exclusion):
+    cards = include(([path("pay/", PROTECTED["APIView"], name="pay")], "cards"))
+    shop = include(([path("", cards), path("other/", api_order, name="payout")], "shop"))
+    serve(protect([path("", protect(shop, exclude=[exclusion]))]))
+    assert (listed(protected=False), listed(protected=True)) == (["POST /pay/"], ["POST /other/"])
+    assert "Excluded from protect():\n  POST   /pay/" in command()[0]
+
+
+def test_login_and_token_views_are_left_out_without_a_warning(serve):
+    logins = [path("a/", include("django.contrib.auth.urls")), path("b/", include("rest_framework.urls"))]
+    serve(protect([*logins, path("token/", namesake(ObtainAuthToken).as_view())]))
+    assert listed(protected=True) == check_views() == []
+    assert "ObtainAuthToken: It handles logins" in command()[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "message"),
+    [
+        ({"urls": "shop.urls"}, TypeError, "takes include"),
+        ({"urls": DefaultRouter()}, TypeError, "router.urls"),
+        ({"policy": {"required": False}}, TypeError, "must be an IdempotencyPolicy"),
+        ({"exclude": "order"}, TypeError, "must be a list"),
+        ({"exclude": ["/order/"]}, ImproperlyConfigured, "no URL for '/order/'"),
+        ({"endpoint": "shop"}, PolicyError, "takes no endpoint"),
+        ({"verify": lambda request: True}, PolicyError, "takes no verify"),
+    ],
+)
+def test_a_wrong_argument_is_refused(arguments, error, message):
+    with pytest.raises(error, match=message):
+        protect(**{"urls": [path("order/", order, name="order")]} | arguments)
+
+
+def test_the_recipe_protects_a_router_without_its_exclusions(serve, send, router):
+    router.register("reports", namesake(Orders), basename="report")
+    router.register("search", search := namesake(Orders), basename="search")
+    serve(run_recipe("whole-api.md", "router.urls", router=router, SearchViewSet=search).urlpatterns)
+    assert listed(protected=True) == ["POST /orders/", "POST /orders/refund/"]
+    assert_replayed(send("/orders/"), send("/orders/"))
