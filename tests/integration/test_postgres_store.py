@@ -765,7 +765,9 @@ def test_a_publication_of_all_tables_does_not_stop_claims_from_moving(lab):
         successor = rival_of(claim)
         assert keys.take_over(claim, successor)
         with own_connection(keys.alias) as connection:
-            assert owner.store.renew(connection, [(claim.id, successor.owner_token, 30.0)]) == {claim.id}
+            assert Keys(connection.alias).store.renew(connection, [(claim.id, successor.owner_token, 30.0)]) == {
+                claim.id
+            }
         assert keys.seal(successor, retention=0.0) is Sealing.SEALED
         again = keys.own(rival_of(claim))
         assert keys.release(again)
