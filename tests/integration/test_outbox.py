@@ -127,7 +127,8 @@ def test_a_transaction_on_a_database_without_keys_is_refused(any_alias, lab, set
 
 def test_a_sweep_runs_an_eager_task_in_the_schema_where_it_was_staged(monkeypatch):
     def choose(self, name):
-        self.schema_name = self.tenant = name
+        # On the class, where monkeypatch removes them. Left on the connection, they would change later fingerprints.
+        type(self).schema_name = type(self).tenant = name
 
     monkeypatch.setattr(note, "run", lambda *_, **__: delivered.append(connection.schema_name))
     for name, value in {"set_tenant": choose, "set_schema": choose, "tenant": "public", "schema_name": "acme"}.items():
