@@ -90,7 +90,13 @@ def postpone(alias: str, row: StagedTask, reason: str) -> None:
 
 
 def delete(alias: str, rows: Sequence[StagedTask]) -> None:
-    _select(alias, rows).delete()
+    if connections[alias].vendor != "mysql" or len(rows) <= 1:
+        _select(alias, rows).delete()
+        return
+    # For several ids, MariaDB and MySQL may read the whole table, and wait for each request that is staging a task.
+    with transaction.atomic(using=alias):
+        for row in rows:
+            _select(alias, [row]).delete()
 
 
 def _select(alias: str, rows: Sequence[StagedTask]) -> QuerySet[StagedTask]:
