@@ -91,7 +91,7 @@ def tier_of(path: Path) -> str | None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out the tests of later tiers and those of MariaDB, unless somebody asks for one by its id."""
+    """Leave out the tests of later tiers and those of MariaDB and MySQL, unless somebody asks for one by its id."""
     if any("::" in argument for argument in config.args):
         return
     left_out = [
@@ -122,6 +122,11 @@ def describe_database() -> str:
         raise pytest.UsageError(f"The database that the settings name does not answer: {error}") from error
 
 
+def is_mysql(config: pytest.Config) -> bool:
+    """Tell MySQL from MariaDB, also where no test database exists for Django to ask."""
+    return config.stash[DATABASE].startswith("MySQL")
+
+
 def _describe_mariadb() -> str:
     import MySQLdb
 
@@ -129,7 +134,8 @@ def _describe_mariadb() -> str:
     del parameters["database"]
     try:
         with closing(MySQLdb.connect(**parameters)) as server:
-            return f"MariaDB {server.get_server_info()} on {server.get_host_info()}"
+            version = server.get_server_info()
+            return f"{'MariaDB' if 'MariaDB' in version else 'MySQL'} {version} on {server.get_host_info()}"
     except MySQLdb.OperationalError as error:
         raise pytest.UsageError(f"The database that the settings name does not answer: {error}") from error
 

@@ -68,7 +68,11 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms, *, with_encryption: b
     if connection.vendor == "postgresql":
         yield from _server(connection, terms)
     if connection.vendor == "mysql" and (reason := refusal(connection)):
-        yield found("E002", f"Keys cannot be kept on {alias!r}: {reason}.", "Use PostgreSQL or MariaDB.")
+        yield found(
+            "E002",
+            f"Keys cannot be kept on {alias!r}: {reason}.",
+            "Use PostgreSQL, MariaDB 10.11 or later, or a single primary of MySQL 8.4 or later.",
+        )
         return
     if pending := _pending(connection):
         if is_migrating():

@@ -26,8 +26,8 @@ def store_for(alias: str) -> Store:
     store = _store_class(vendor)
     if store is None:
         raise ImproperlyConfigured(
-            f"Idempotency keys cannot be kept in {vendor!r} (alias {alias!r}): PostgreSQL, MariaDB and SQLite are "
-            "supported."
+            f"Idempotency keys cannot be kept in {vendor!r} (alias {alias!r}): PostgreSQL, MariaDB, MySQL and "
+            "SQLite are supported."
         )
     return store(alias)
 

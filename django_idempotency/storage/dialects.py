@@ -57,7 +57,7 @@ DIALECTS = {
             " json_extract(value, '$[3]') FROM json_each(%s) WHERE true"
         ),
     ),
-    # MariaDB. now() would be in the time zone of the session.
+    # MariaDB and MySQL. now() would be in the time zone of the session.
     "mysql": Dialect(
         now="utc_timestamp(6)",
         later="({} + INTERVAL {} * 1000000 MICROSECOND)",
@@ -67,8 +67,8 @@ DIALECTS = {
         add_counts="""
 INSERT INTO idempotency_outcome_count (minute, endpoint, outcome, n)
 SELECT * FROM JSON_TABLE(%s, '$[*]' COLUMNS (
-    minute datetime(6) PATH '$[0]', endpoint varchar(255) PATH '$[1]', outcome varchar(32) PATH '$[2]',
-    n bigint PATH '$[3]'
+    minute datetime(6) PATH '$[0]', endpoint varchar(255) CHARACTER SET utf8mb4 PATH '$[1]',
+    outcome varchar(32) PATH '$[2]', n bigint PATH '$[3]'
 )) AS line
 ON DUPLICATE KEY UPDATE n = idempotency_outcome_count.n + VALUES(n)
 """,

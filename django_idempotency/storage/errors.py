@@ -55,13 +55,21 @@ _STATES = {
     1698: "08004",  # access denied, without a password
     1792: "25006",
     1820: "08004",  # the password has expired
+    1836: "25006",
     1862: "08004",
     1927: "57P01",  # the session was killed
     1969: "57014",  # max_statement_time
+    3024: "57014",  # MySQL's max_execution_time
+    3032: "08004",  # MySQL is in offline mode
+    3118: "08004",  # MySQL: the account is locked
+    3169: "57P01",  # MySQL: the session was killed
+    3572: "55P03",  # MySQL: NOWAIT has met a lock
+    3955: "08004",  # MySQL: too many wrong passwords
+    4031: "08006",  # MySQL has ended an idle session
     4150: "08004",  # too many wrong passwords
     4151: "08004",  # the account is locked
 }
-"""The numbers of MariaDB's errors, and the SQLSTATE that PostgreSQL gives the same error."""
+"""The numbers of the errors of MariaDB and MySQL, and the SQLSTATE that PostgreSQL gives the same error."""
 
 _NOT_SENT = ("number of parameters must be", "another command is already in progress")
 """Why libpq refuses to send a statement, such as after a time limit. Like a lost session, that has no SQLSTATE."""

@@ -100,8 +100,8 @@ class FlatStore(PortableStore):
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
 
-    def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
-        return self._unless_taken(0, partial(super()._take, keys, owner_token, lease), False)
+    def _take(self, id: UUID, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
+        return self._unless_taken(0, partial(super()._take, id, keys, owner_token, lease), False)
 
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         return self._unless_taken(0, partial(super().release_seen, seen, whatever_happened=whatever_happened), False)

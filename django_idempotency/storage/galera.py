@@ -23,6 +23,7 @@ def catch_up(connection: Any) -> None:
 
 def is_node(connection: Any) -> bool:
     if connection.alias not in _nodes:
+        connection.ensure_connection()
         with connection.wrap_database_errors, connection.connection.cursor() as cursor:
             cursor.execute("SHOW GLOBAL VARIABLES LIKE 'wsrep_on'")  # Some builds lack it.
             _nodes[connection.alias] = ("wsrep_on", "ON") in cursor.fetchall()

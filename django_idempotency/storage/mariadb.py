@@ -1,4 +1,7 @@
-"""Keys on MariaDB: what differs from ``portable``. Rivals wait for the row that the first one has not committed yet."""
+"""Keys on MariaDB and MySQL: what differs from ``portable``.
+
+Rivals wait for the row that the first one has not committed yet. The two servers differ in how that wait is limited.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import logging
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -29,26 +32,29 @@ logger = logging.getLogger("django_idempotency")
 
 Result = TypeVar("Result")
 
-_OLDEST = (10, 11)
+_OLDEST = {"MariaDB": (10, 11), "MySQL": (8, 4)}
 
 _NOW = f"SELECT {DIALECTS['mysql'].seconds.format(DIALECTS['mysql'].now)}"
 
-_CHANGE_NOTHING = "SET STATEMENT lock_wait_timeout = 0 FOR UPDATE idempotency_key SET state = state WHERE false"
+_CHANGE_NOTHING = "UPDATE idempotency_key SET state = state WHERE false"
+
+_LOCK_AT_ONCE = "SELECT 1 FROM idempotency_key WHERE id = '{}' FOR UPDATE NOWAIT"
 
 # A rival has the row: the wait for its lock was too long, the rival won a deadlock, or it has changed the row.
 _TAKEN = frozenset({"55P03", "40P01", "40001"})
 
 
 # A wrapper of the project may have put a comment in front.
-_WAITS = re.compile(r"\s*(/\*.*?\*/\s*)*(SELECT|INSERT|UPDATE|DELETE)\b", re.DOTALL)
+_WAITS = re.compile(r"\s*(/\*.*?\*/\s*)*(?P<verb>SELECT|INSERT|UPDATE|DELETE)\b", re.DOTALL)
 
 
 def refusal(connection: Any) -> str | None:
     """Return why this server cannot hold keys, or ``None`` if it can."""
-    if not connection.mysql_is_mariadb:
-        return "it is MySQL, on which this package has not been tested"
-    if connection.mysql_version < _OLDEST:
-        return f"it is older than MariaDB {'.'.join(map(str, _OLDEST))}"
+    server = "MariaDB" if connection.mysql_is_mariadb else "MySQL"
+    if connection.mysql_version < _OLDEST[server]:
+        return f"it is older than {server} {'.'.join(map(str, _OLDEST[server]))}"
+    if server == "MySQL" and is_node(connection):
+        return "it is MySQL in a Galera cluster, on which this package has not been tested"
     return None
 
 
@@ -60,10 +66,10 @@ def write_nothing(connection: Any) -> None:
     with connection.cursor() as cursor:
         for statement in (
             "INSERT INTO idempotency_key SELECT * FROM idempotency_key WHERE false",
-            "UPDATE idempotency_key SET state = state WHERE false",
+            _CHANGE_NOTHING,
             "DELETE FROM idempotency_key WHERE false",
         ):
-            cursor.execute(f"SET STATEMENT lock_wait_timeout = 2 FOR {statement}")
+            cursor.execute(_limit_table_wait(connection, statement, 2))
 
 
 class MariaDBStore(PortableStore):
@@ -107,15 +113,16 @@ class MariaDBStore(PortableStore):
 
     def _claim(self, claim: ClaimRow) -> ClaimAnswer:
         claim_it = super().claim
-        answer = self._unless_taken(claim.max_wait, lambda: claim_it(claim), ClaimAnswer(Verdict.WAITED))
+        answer = self._unless_taken(claim.id, claim.max_wait, lambda: claim_it(claim), ClaimAnswer(Verdict.WAITED))
         if answer.verdict is Verdict.WAITED:
             # If a backup has locked the whole table, this raises the error of a wait that was too long.
-            send_past_wrappers(connections[self.alias], _CHANGE_NOTHING)
+            connection = connections[self.alias]
+            send_past_wrappers(connection, _limit_table_wait(connection, _CHANGE_NOTHING, 0))
         return answer
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         take_over = super().take_over
-        return self._unless_taken(claim.max_wait, lambda: take_over(record, claim), False)
+        return self._unless_taken(record.id, claim.max_wait, lambda: take_over(record, claim), False)
 
     def seal(
         self,
@@ -155,18 +162,18 @@ class MariaDBStore(PortableStore):
                 least_steps=least_steps,
             )
 
-    def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
+    def _take(self, id: UUID, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
         take = super()._take
-        return self._unless_taken(0, lambda: take(keys, owner_token, lease), False)
+        return self._unless_taken(id, 0, lambda: take(id, keys, owner_token, lease), False)
 
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         release = super().release_seen
-        return self._unless_taken(0, lambda: release(seen, whatever_happened=whatever_happened), False)
+        return self._unless_taken(seen.id, 0, lambda: release(seen, whatever_happened=whatever_happened), False)
 
-    def _unless_taken(self, max_wait: float, act: Callable[[], Result], otherwise: Result) -> Result:
+    def _unless_taken(self, id: UUID, max_wait: float, act: Callable[[], Result], otherwise: Result) -> Result:
         """Return what ``act`` returns, or ``otherwise`` if a rival gets the row or keeps it for over ``max_wait``."""
         try:
-            with connections[self.alias].execute_wrapper(_waiting_at_most(max_wait)):
+            with _waiting_at_most(connections[self.alias], id, max_wait):
                 return act()
         except OperationalError as error:
             if sqlstate(error) not in _TAKEN:
@@ -198,8 +205,7 @@ class MariaDBStore(PortableStore):
         return bool(connection.isolation_level == "read committed")
 
     def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
-        with connection.cursor() as cursor:
-            return {lease[0] for lease in leases if _is_renewed(cursor, *lease)}
+        return {lease[0] for lease in leases if _is_renewed(connection, *lease)}
 
 
 def _require_read_committed(connection: Any) -> None:
@@ -207,7 +213,8 @@ def _require_read_committed(connection: Any) -> None:
 
     :raises OperationalError: it is another one. The connection will be replaced, so that a retry can succeed.
     """
-    variable = "transaction_isolation" if connection.mysql_version >= (11, 1, 1) else "tx_isolation"
+    has_old_name = connection.mysql_is_mariadb and connection.mysql_version < (11, 1, 1)
+    variable = "tx_isolation" if has_old_name else "transaction_isolation"
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT @@{variable}")
         (level,) = cursor.fetchone()
@@ -222,50 +229,95 @@ def _require_read_committed(connection: Any) -> None:
         raise OperationalError(level)
 
 
-def _waiting_at_most(seconds: float) -> Callable[..., Any]:
-    """Return a wrapper that lets several statements wait for locks, for this time in all.
+# --- waiting for locks, which both servers limit in whole seconds ---
 
-    InnoDB counts whole seconds. The limit is part of each statement, so the session keeps its own limit.
+
+@contextmanager
+def _waiting_at_most(connection: Any, id: UUID, seconds: float, *, for_tables: bool = True) -> Iterator[None]:
+    """Let the statements of a block, which are about one record, wait for locks, for this time in all.
+
+    The statements of the project keep the limits of the session.
+
+    :param for_tables: also limit the wait for a locked table, and not only that for the row.
     """
+    connection.ensure_connection()  # Django asks a new session which server it has, and the wrapper needs the answer.
     deadline = time.monotonic() + seconds
 
     def execute_limited(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        if _WAITS.match(sql):
-            left = max(0, round(deadline - time.monotonic()))
-            sql = f"SET STATEMENT innodb_lock_wait_timeout = {left}, lock_wait_timeout = {left} FOR {sql}"
-        return execute(sql, params, many, context)
+        if not (start := _WAITS.match(sql)):
+            return execute(sql, params, many, context)
+        left = max(0, round(deadline - time.monotonic()))
+        if connection.mysql_is_mariadb:
+            limits = f"innodb_lock_wait_timeout = {left}" + (f", lock_wait_timeout = {left}" if for_tables else "")
+            return execute(f"SET STATEMENT {limits} FOR {sql}", params, many, context)
 
-    return execute_limited
+        def limited(statement: str) -> str:
+            return _limit_table_wait(connection, statement, left) if for_tables else statement
+
+        if start["verb"] == "SELECT":  # The queries of the store lock no rows.
+            return execute(limited(sql), params, many, context)
+        if not left:  # MySQL's shortest limit is a second. Only a query can refuse to wait at all.
+            send_past_wrappers(connection, limited(_LOCK_AT_ONCE.format(id.hex)))
+        with _row_wait_limited(connection, left):
+            return execute(limited(sql), params, many, context)
+
+    with connection.execute_wrapper(execute_limited):
+        yield
+
+
+@contextmanager
+def _row_wait_limited(connection: Any, seconds: int) -> Iterator[None]:
+    """Change the limit of the session in this block, because MySQL has none for one statement."""
+    limit = "@@session.innodb_lock_wait_timeout"
+    restore = f"SET {limit} = @idempotency_lock_wait"
+    try:
+        send_past_wrappers(connection, f"SET @idempotency_lock_wait = {limit}, {limit} = {max(1, seconds)}")
+        yield
+    except BaseException:
+        with suppress(DatabaseFailure):  # If the session has ended, the first error says why.
+            send_past_wrappers(connection, restore)
+        raise
+    send_past_wrappers(connection, restore)
+
+
+def _limit_table_wait(connection: Any, sql: str, seconds: int) -> str:
+    """Return the statement with a limit on its wait for a locked table. MySQL waits for a second at least."""
+    if not (start := _WAITS.match(sql)):
+        return sql
+    if connection.mysql_is_mariadb:
+        return f"SET STATEMENT lock_wait_timeout = {seconds} FOR {sql}"
+    return f"{start[0]} /*+ SET_VAR(lock_wait_timeout = {max(1, seconds)}) */{sql[start.end() :]}"
 
 
 def give_way_to_backups(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
     """Do not wait long for the lock of a backup, while a transaction keeps the rows of the project locked.
 
-    The backup may wait for a request that waits for such a row. MariaDB does not see that deadlock, and all writes on
-    the server would stop. Outside a transaction, the statement may have the answer of a call, and must wait.
+    The backup may wait for a request that waits for such a row. The server does not see that deadlock, and all its
+    writes would stop. Outside a transaction, the statement may have the answer of a call, and must wait.
     """
     connection = context["connection"]
-    if connection.vendor == "mysql" and connection.in_atomic_block and _WAITS.match(sql):
-        sql = f"SET STATEMENT lock_wait_timeout = 1 FOR {sql}"
+    if connection.vendor == "mysql" and connection.in_atomic_block:
+        sql = _limit_table_wait(connection, sql, 1)
     return execute(sql, params, many, context)
 
 
 # --- leases, on a connection beside those of the owners ---
 
 _RENEW = """
-SET STATEMENT innodb_lock_wait_timeout = 0 FOR
 UPDATE idempotency_key SET lease_expires_at = utc_timestamp(6) + INTERVAL %s * 1000000 MICROSECOND
 WHERE id = %s AND owner_token = %s AND state = 'in_flight'
 """
 
 
-def _is_renewed(cursor: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
+def _is_renewed(connection: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
     try:
-        # Without dashes, which a project with has_native_uuid_field = False does not store.
-        cursor.execute(_RENEW, (seconds, id.hex, owner_token.hex))
+        # It waits for the lock of a backup, so that the lease is renewed as soon as rivals can write again.
+        with _waiting_at_most(connection, id, 0, for_tables=False), connection.cursor() as cursor:
+            # Without dashes, which MySQL and a project with has_native_uuid_field = False do not store.
+            cursor.execute(_RENEW, (seconds, id.hex, owner_token.hex))
+            return bool(cursor.rowcount)
     except OperationalError as error:
         # The owner is sealing the claim, or another request is taking it over. The next renewal finds out.
         if sqlstate(error) in _TAKEN:
             return True
         raise
-    return bool(cursor.rowcount)

@@ -218,14 +218,14 @@ class PortableStore:
         for row in self._stale(_TRIES, stale_after, self._now()):
             # The owner may have renewed the lease since the query, under the same token.
             expired = self._owned(row.id, row.owner_token).filter(lease_expires_at__lte=self._now())
-            record = self.find(row.id) if self._take(expired, owner_token, lease) else None
+            record = self.find(row.id) if self._take(row.id, expired, owner_token, lease) else None
             # If this process was suspended in between, somebody else may own it by now.
             if record is not None and record.owner_token == owner_token:
                 return record
         return None
 
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
-        return self.find(seen.id) if self._take(self._as_seen(seen), owner_token, lease) else None
+        return self.find(seen.id) if self._take(seen.id, self._as_seen(seen), owner_token, lease) else None
 
     def hand_over(self, id: UUID, owner_token: UUID, new_token: UUID) -> bool:
         return self._owned(id, owner_token).update(owner_token=new_token) == 1
@@ -281,7 +281,7 @@ class PortableStore:
         """
         return delete_without_signals(keys) == 1
 
-    def _take(self, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
+    def _take(self, id: UUID, keys: models.QuerySet[IdempotencyKey], owner_token: UUID, lease: float) -> bool:
         taken = keys.update(
             owner_token=owner_token,
             attempts=_one_more("attempts"),

@@ -140,7 +140,7 @@ def time_limit(alias: str, setting: str = "lock_timeout", seconds: float = 2.0) 
         transaction.set_rollback(True, using=alias)
 
 
-# --- MariaDB, which rolls back silently ---
+# --- MariaDB and MySQL, which roll back silently ---
 
 _BEGINNING = "idempotency_begun"
 

@@ -1,4 +1,4 @@
-"""What is particular about MariaDB: its deadlocks, its limits of waiting, its levels of isolation and its texts."""
+"""What is particular about MariaDB and MySQL: deadlocks, limits of waiting, levels of isolation, texts and numbers."""
 
 from __future__ import annotations
 
@@ -19,9 +19,12 @@ from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction, LeaseLost, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
+from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import ClaimVersion, Sealing, State, Verdict
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import IdempotencyKey, OutcomeCount, StagedTask
+from django_idempotency.monitoring.history import add_counts
 from django_idempotency.retention import chunks, pruning
+from django_idempotency.storage import galera, staged_tasks
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
 from django_idempotency.storage.errors import is_out_of_reach, transient_cause
 from django_idempotency.storage.transactions import require_whole
@@ -34,6 +37,9 @@ from tests.support.waiting import eventually
 pytestmark = [on_mariadb, pytest.mark.mariadb]
 
 WAITING = "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query LIKE %s"
+WAITING_FOR_TABLE = (
+    "SELECT count(*) FROM information_schema.processlist WHERE db = database() AND state LIKE 'Waiting for%%'"
+)
 
 
 @pytest.fixture
@@ -57,7 +63,7 @@ def accounts(backend):
     alias = lab.session()
     lab.do(
         "CREATE TABLE account (id int PRIMARY KEY, n int)",
-        "INSERT INTO account SELECT seq, 0 FROM seq_1_to_100",
+        "INSERT INTO account VALUES " + ", ".join(f"({number}, 0)" for number in range(1, 101)),
         alias=alias,
     )
     yield lambda: {n for (n,) in lab.rows("SELECT n FROM account", alias=alias)}
@@ -176,7 +182,7 @@ def test_a_transaction_does_not_keep_its_rows_locked_until_a_backup_ends(backend
 
 def test_the_answer_of_a_call_waits_until_a_backup_ends(backend, keys):
     lab, claim, administrator = backend.laboratory, keys.own(new_claim()), backend.laboratory.session()
-    waited = "SELECT count(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for%%' AND time_ms > 1500"
+    waited = f"{WAITING_FOR_TABLE} AND time > 2"
     lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
     with Crowd(1) as crowd:
         advanced = crowd.start(keys.advance, claim)
@@ -300,11 +306,17 @@ def test_a_record_is_read_in_a_transaction_which_a_proxy_sends_to_the_primary(ke
 
 @pytest.mark.parametrize(
     ("server", "reason"),
-    [({"mysql_is_mariadb": False}, "MySQL"), ({"mysql_version": (10, 6, 22)}, "older than MariaDB 10.11")],
+    [
+        ({"mysql_is_mariadb": False, "mysql_version": (8, 0, 40)}, "older than MySQL 8.4"),
+        ({"mysql_is_mariadb": False}, "MySQL in a Galera cluster"),
+        ({"mysql_is_mariadb": True, "mysql_version": (10, 6, 22)}, "older than MariaDB 10.11"),
+    ],
 )
 def test_another_server_is_refused_by_the_first_claim_and_by_the_check(
     keys, begin, settings, monkeypatch, server, reason
 ):
+    connections[keys.alias].ensure_connection()
+    monkeypatch.setitem(galera._nodes, keys.alias, "Galera" in reason)
     for name, value in server.items():
         monkeypatch.setitem(vars(connections[keys.alias]), name, value)
     for mode in TRANSACTIONAL:
@@ -425,6 +437,7 @@ def test_a_project_may_store_uuids_as_text(backend, keys, monkeypatch):
         columns = f"MODIFY id {kind} NOT NULL, MODIFY owner_token {kind} NOT NULL"
         backend.laboratory.do(f"ALTER TABLE idempotency_key {columns}", alias=keys.alias)
 
+    usual = connections[keys.alias].data_types["UUIDField"]
     monkeypatch.setattr(connections[keys.alias].features, "has_native_uuid_field", False)
     store_as("char(32)")
     try:
@@ -433,7 +446,7 @@ def test_a_project_may_store_uuids_as_text(backend, keys, monkeypatch):
         list(pruning.prune(keys.alias))
         assert keys.count(expired) == 0
     finally:
-        store_as("uuid")
+        store_as(usual)
 
 
 def test_a_missing_table_does_not_stop_the_migrations_that_make_it(backend, settings, monkeypatch):
@@ -446,3 +459,104 @@ def test_a_missing_table_does_not_stop_the_migrations_that_make_it(backend, sett
         assert check_databases([alias]) == []
     finally:
         lab.do("RENAME TABLE missing TO idempotency_key", alias=alias)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("max_wait", [0.0, 1.0])
+def test_the_view_keeps_the_lock_limits_of_its_session_after_a_claim(backend, keys, rival, max_wait):
+    lab, claim = backend.laboratory, new_claim(max_wait=max_wait)
+    for session in (keys, rival):
+        # Longer than the time limit of a test.
+        lab.do("SET innodb_lock_wait_timeout = 700, lock_wait_timeout = 800", alias=session.alias)
+    with keys.undone():
+        keys.own(claim)
+        assert rival.claim(rival_of(claim)).verdict is Verdict.WAITED
+    for session in (keys, rival):
+        assert lab.rows("SELECT @@innodb_lock_wait_timeout, @@lock_wait_timeout", alias=session.alias) == ((700, 800),)
+
+
+@pytest.mark.wide
+def test_locked_claims_do_not_delay_the_renewal_of_another_lease(keys, rival):
+    """With MySQL's shortest wait of one second for each, this would exceed the time limit of a test."""
+    locked, free = keys.own(new_claim()), keys.own(new_claim(lease=5.0))
+    due = [(each.id, each.owner_token, 600.0) for each in [*[locked] * 200, free]]
+    with keys.undone(), own_connection(rival.alias) as connection:
+        keys.seal(locked)
+        assert rival.store.renew(connection, due) == {locked.id, free.id}
+    assert keys.store.find(free.id).lease_left > 60
+
+
+@pytest.mark.wide
+def test_a_lease_is_renewed_as_soon_as_a_backup_ends(backend, keys):
+    lab, claim, administrator = backend.laboratory, keys.own(new_claim(lease=5.0)), backend.laboratory.session()
+    lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
+    with Crowd(1) as crowd:
+        renewed = crowd.start(lambda: keys.store.renew(connections[keys.alias], [(claim.id, claim.owner_token, 600.0)]))
+        try:
+            eventually(lambda: renewed.done() or lab.ask(f"{WAITING_FOR_TABLE} AND time > 1"), "the renewal waits")
+        finally:
+            lab.do("UNLOCK TABLES", alias=administrator)
+        assert renewed.result(20) == {claim.id}
+    assert keys.store.find(claim.id).lease_left > 60
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "value", [0.9999999999999999, 10**30 + 1, "\N{GRINNING FACE}", "x" * 2**20], ids=["float", "int", "emoji", "long"]
+)
+def test_a_sweeper_finds_exactly_the_values_that_an_operation_has_stored(keys, value):
+    """MySQL's type JSON rounds these numbers."""
+    claim = keys.own(new_claim())
+    progress = Progress("payout", {"value": value}, (Step("reserve", StepKind.PHASE, done=True, result=value),))
+    assert keys.advance(claim, progress, lease=0.0, stale_after=0.0)
+    assert [each.progress for each in keys.store.stale(1000, stale_after=0.0) if each.id == claim.id] == [progress]
+    assert keys.seal(claim, least_steps=2) is Sealing.LOST
+    assert keys.seal(claim, least_steps=1) is Sealing.SEALED
+
+
+@pytest.mark.wide
+def test_endpoints_are_counted_under_their_exact_names(keys):
+    names = ["exact.pay", "exact.Pay", "exact.pay ", "exact.\N{GRINNING FACE}"]
+    for _ in range(2):
+        add_counts(connections[keys.alias], {(1, name, "new"): 1 for name in names})
+    counts = OutcomeCount.objects.using(keys.alias).filter(endpoint__startswith="exact.")
+    found = dict(counts.values_list("endpoint", "n"))
+    counts.delete()
+    assert found == dict.fromkeys(names, 2)
+
+
+@pytest.mark.wide
+def test_sending_staged_tasks_does_not_wait_for_a_request_that_stages_another(backend, keys, rival):
+    def stage(alias):
+        task = StagedTask(id=uuid4(), kind="celery", name="mail", message=b"x" * 300_000)
+        staged_tasks.add(alias, task)
+        return task
+
+    backend.laboratory.do("SET innodb_lock_wait_timeout = 1", alias=keys.alias)
+    tasks = [stage(keys.alias) for _ in range(15)]
+    with rival.undone():
+        stage(rival.alias)
+        staged_tasks.give_back(keys.alias, tasks)
+        assert len(staged_tasks.take_due(keys.alias)) == 15
+        staged_tasks.delete(keys.alias, tasks)
+    assert not staged_tasks.has_any(keys.alias)
+
+
+@pytest.mark.wide
+def test_a_session_that_the_server_has_ended_as_idle_is_out_of_reach(backend, keys, rival):
+    lab = backend.laboratory
+    session = lab.ask("SELECT connection_id()", alias=rival.alias)
+    lab.do("SET wait_timeout = 1", alias=rival.alias)
+    eventually(lambda: not lab.ask("SELECT 1 FROM information_schema.processlist WHERE id = %s", session), "it ends")
+    with pytest.raises(OperationalError) as ended:
+        rival.store.now()
+    assert is_out_of_reach(ended.value)
+
+
+@pytest.mark.wide
+def test_a_query_that_runs_into_the_time_limit_of_the_server_is_worth_a_retry(backend, keys, accounts):
+    limit = "max_statement_time = 0.05" if connections[keys.alias].mysql_is_mariadb else "max_execution_time = 50"
+    backend.laboratory.do(f"SET {limit}", alias=keys.alias)
+    with pytest.raises(OperationalError) as cancelled:
+        backend.laboratory.do("SELECT 1 FROM account WHERE sleep(1) = n", alias=keys.alias)
+    assert "cancelled" in transient_cause(cancelled.value)

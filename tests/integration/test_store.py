@@ -241,5 +241,5 @@ def test_what_is_gone_is_not_taken_over(keys):
 def test_another_kind_of_database_is_refused_by_name(keys, monkeypatch):
     monkeypatch.setattr(connections[keys.alias], "vendor", "oracle")
     store_for.cache_clear()
-    with pytest.raises(ImproperlyConfigured, match=f"'oracle' .*{keys.alias}.*PostgreSQL, MariaDB and SQLite"):
+    with pytest.raises(ImproperlyConfigured, match=f"'oracle' .*{keys.alias}.*PostgreSQL, MariaDB, MySQL and SQLite"):
         store_for(keys.alias)

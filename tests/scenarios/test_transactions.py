@@ -1239,6 +1239,8 @@ class TestSessions:
     @pytest.mark.mariadb
     def test_one_that_is_newer_than_the_snapshot_of_the_view_is_worth_a_retry(self, site, settings):
         """From MariaDB 11.6 on, REPEATABLE READ rolls the whole transaction back when it meets such a row."""
+        if not connection.mysql_is_mariadb:
+            pytest.skip("MySQL writes to such a row without an error")
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
         def order(call):

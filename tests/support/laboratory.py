@@ -261,10 +261,11 @@ class LaboratoryFile(Laboratory):
 @pytest.fixture(scope="session")
 def mariadb_database(django_db_blocker) -> Iterator[str]:
     if connection.vendor != "mysql":
-        pytest.skip("this is about MariaDB")
+        pytest.skip("this is about MariaDB and MySQL")
     name = f"{connection.settings_dict['NAME'][:40]}_lab_{os.getpid()}_{next(_numbers)}"
     with django_db_blocker.unblock(), connection._nodb_cursor() as cursor:
-        cursor.execute(f"CREATE DATABASE {name}")
+        # The tables of the package must not depend on the default of their database.
+        cursor.execute(f"CREATE DATABASE {name} CHARACTER SET utf8mb3")
         made = LaboratoryOnMariaDB(name)
         call_command("migrate", "django_idempotency", database=made.session(), verbosity=0)
         made.close()
@@ -274,7 +275,7 @@ def mariadb_database(django_db_blocker) -> Iterator[str]:
 
 
 class LaboratoryOnMariaDB(Laboratory):
-    """The same on MariaDB, in a database of its own."""
+    """The same on MariaDB or MySQL, in a database of its own."""
 
     def __init__(self, database: str) -> None:
         super().__init__(database, database)

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 
+from tests.conftest import is_mysql
 from tests.support.releases import FORMATS, ROOT, export
 
 from . import cases
@@ -20,13 +21,15 @@ def folder(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def release(folder):
+def release(folder, request):
     """Returns the code of a format."""
 
     @cache
     def code(number):
         if number == 1 and connection.vendor == "mysql":
             pytest.skip("format 1 did not support MariaDB")
+        if number <= 3 and is_mysql(request.config):
+            pytest.skip("formats 1 to 3 did not support MySQL")
         try:
             return export(FORMATS[number], folder / f"format{number}")
         except RuntimeError as error:

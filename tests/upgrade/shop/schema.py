@@ -64,8 +64,10 @@ def _from_django(cursor):
     if connection.vendor == "sqlite":
         cursor.execute("SELECT sql FROM sqlite_master WHERE type <> 'table' AND sql IS NOT NULL")
     else:
+        # MySQL names no table here. Its constraints have names that are unique in the database.
+        name = "table_name" if connection.mysql_is_mariadb else "constraint_name"
         cursor.execute(
-            "SELECT concat_ws(' ', table_name, check_clause) FROM information_schema.check_constraints"
+            f"SELECT concat_ws(' ', {name}, check_clause) FROM information_schema.check_constraints"
             " WHERE constraint_schema = database()"
         )
     yield from (line for (line,) in cursor.fetchall())
