@@ -150,7 +150,7 @@ def by_user_or_session(request: Any) -> str | None:
     if (session := getattr(request, "session", None)) is None:
         return None
     if not hasattr(session, GUEST_NAME):
-        setattr(session, GUEST_NAME, _name_guest(request))
+        setattr(session, GUEST_NAME, name_guest(request))
     name: str | None = getattr(session, GUEST_NAME)
     return name
 
@@ -166,7 +166,8 @@ def name_session(secret: str) -> str:
     return f"session:{sha256(f'idempotency {secret}'.encode(errors='replace')).hexdigest()[:32]}"
 
 
-def _name_guest(request: Any) -> str | None:
+def name_guest(request: Any) -> str | None:
+    """Return the name of the session as it is now, or None if the client cannot know that session yet."""
     session = request.session
     guest_id = session.get(_GUEST_ID)  # This loads the session, which drops a key that is made up or has expired.
     if isinstance(session, signed_cookies.SessionStore):

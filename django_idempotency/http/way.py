@@ -32,7 +32,7 @@ from ..signals import report
 from ..storage.errors import is_out_of_reach
 from .bodies import stop_keeping
 from .companions import logins  # noqa: F401 - It listens for logins.
-from .companions.guests import keep_former_name
+from .companions.guests import delay_session_deletion, keep_former_name
 from .companions.sessions import SessionKeeper
 from .plan import Plan
 from .problems import problem_response
@@ -148,6 +148,8 @@ class Door(Reader):
                 _hide_fields(self.request)
             if self.session:
                 self.session.after_claim(will_run=self.claim is not None)
+        if self.is_guest and self.claim is not None:
+            delay_session_deletion(self.request, self.claim)
         self._way = way
         return None
 

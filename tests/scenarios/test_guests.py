@@ -1,5 +1,7 @@
 """Callers who have a session and no user, or neither."""
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from hashlib import sha1
 from importlib import import_module
 
@@ -8,15 +10,18 @@ from django.conf import settings
 from django.contrib.auth import login
 from django.contrib.auth.models import User
 from django.contrib.sessions.models import Session
+from django.db import connection
+from django.test import Client
 from django.utils import timezone
 
+from django_idempotency.awaiting import awaited
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.scopes import by_user_or_session
 from django_idempotency.signals import counted
 from tests.support.recipes import run_recipe
 
-from .site import assert_replays, effect, problem, records, rows
+from .site import KEY, assert_replays, effect, problem, records, rows
 from .ways import Reply, async_function, bare, function, viewset
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
@@ -165,12 +170,42 @@ def test_a_view_that_cycles_the_session_key_runs_once_for_each_key(site, scope, 
 
 
 @every_engine
-def test_the_lost_response_of_a_view_that_flushes_the_session_is_replayed(site):
-    site.add(function(lambda call: call.request.session.flush() or Reply(201, str(effect().pk)), GUESTS))
+@each("end", ["flush", "cycle_key", "clear"])
+@each("writes_to_session", [False, True])
+def test_a_checkout_that_ends_the_session_runs_once_with_each_cookie_that_follows(site, end, writes_to_session):
+    def check_out(call):
+        getattr(call.request.session, end)()
+        return order(call) if writes_to_session else Reply(201, str(effect().pk))
+
+    site.add(function(check_out, GUESTS))
     cookie = new_guest(site)
-    first = send(site, cookie)
-    assert cookie_of(first) == ""
-    assert_replays(send(site, cookie), first)
+    first, retry = send(site, cookie), send(site, cookie)
+    assert_replays(retry, first)
+    for response in (first, retry):
+        assert_replays(send(site, cookie_of(response) if response.cookies else cookie), first)
+
+
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer at a time")
+@each("engine", ["db", "cached_db", "cache", "file"], indirect=True)
+@each("end", ["flush", "cycle_key", "aflush"])
+def test_a_duplicate_is_refused_while_a_checkout_that_has_ended_the_session_runs(site, end):
+    def send_duplicate():
+        client = Client()
+        client.cookies["sessionid"] = cookie
+        with closing(connection):
+            return client.post("/things/", {}, "application/json", headers={KEY: "k", "Duplicate": "yes"}).status_code
+
+    def check_out(call):
+        if "Duplicate" in call.request.headers:
+            return Reply(201)
+        awaited(getattr(call.request.session, end)())
+        with ThreadPoolExecutor() as pool:
+            return Reply(201, {"duplicate": pool.submit(send_duplicate).result()})
+
+    site.add(function(check_out, GUESTS))
+    cookie = new_guest(site)
+    assert send(site, cookie, key="k", body={}).json() == {"duplicate": 409}
+    assert not import_module(settings.SESSION_ENGINE).SessionStore().exists(cookie)
 
 
 @each("engine", ["signed_cookies"], indirect=True)

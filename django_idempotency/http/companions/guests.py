@@ -3,29 +3,54 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.contrib.sessions.backends import signed_cookies
+from django.contrib.sessions.backends import db, signed_cookies
+from django.db import router
 from django.http import HttpRequest
 
+from ...claims.claim import Claim
 from ...claims.claiming import database_for
 from ...core.keys import record_id
 from ...core.scope import build_scope
-from ...scopes import GUEST_NAME, name_session
+from ...scopes import GUEST_NAME, name_guest, name_session
 from ...storage import store_for
 from ..plan import Plan
 
 _FORMER_NAME = "_idempotency_former_name"
 
 
-def keep_former_name(request: HttpRequest) -> None:
-    """Note the name of a guest in their session, if the view has changed its key. A retry may have the new cookie."""
+def delay_session_deletion(request: HttpRequest, claim: Claim) -> None:
+    """Keep a session that the view flushes or cycles in its storage until the claim has ended.
+
+    Before the commit, a duplicate would find neither the session nor the record, and would pass for a new visitor.
+    """
     session = request.session
-    name = getattr(session, GUEST_NAME, None)
-    if name is None or isinstance(session, signed_cookies.SessionStore):
+    if isinstance(session, signed_cookies.SessionStore):
         return
-    if session.session_key and name_session(session.session_key) != name:
-        session[_FORMER_NAME] = name
+    if isinstance(session, db.SessionStore) and router.db_for_write(session.model) == claim.store.alias:
+        return  # The deletion commits with the record.
+    delete = session.delete
+
+    def delete_later(session_key: str | None = None) -> None:
+        if key := session_key or session.session_key:
+            claim.after_end.append(partial(delete, key))
+
+    for name, method in {"delete": delete_later, "adelete": sync_to_async(delete_later)}.items():
+        setattr(session, name, method)
+        claim.after_end.append(partial(vars(session).pop, name, None))
+
+
+def keep_former_name(request: HttpRequest) -> None:
+    """Note the name of a guest in their session, if the view has replaced it. A retry may have the new cookie.
+
+    After ``flush()``, this begins a session. Otherwise the client would drop its cookie, and pass for a new visitor.
+    """
+    name = getattr(request.session, GUEST_NAME, None)
+    if name and name != name_guest(request):
+        request.session[_FORMER_NAME] = name
 
 
 def find_former_principal(
@@ -48,4 +73,11 @@ def find_former_principal(
     if not principal:
         return None
     scope = build_scope(principal, plan.endpoint)
-    return principal if store_for(database_for(plan.policy, scope)).find(record_id(scope, key)) else None
+    if not store_for(database_for(plan.policy, scope)).find(record_id(scope, key)):
+        return None
+    # SessionMiddleware deletes the cookie of an empty session, and the next retry needs it. A modified session would
+    # replace the cookie that the first response has set.
+    was_modified = session.modified
+    session[_FORMER_NAME] = former
+    session.modified = was_modified
+    return principal
