@@ -33,6 +33,7 @@ from ..http.layers import layers_of
 from ..http.subclasses import build_subclass, find_argument_taker, is_decorated, rebuild_view
 from ..http.validation import find_inherited, is_ninja_operation, mentions, validate_view
 from ..internals.django.db_requests import has_opted_out
+from ..internals.django.decorators import view_inside, with_view_inside
 
 _SKIPS_DECORATOR = "A replay would skip one of its decorators, which may check access."
 
@@ -63,6 +64,9 @@ class ViewProtector:
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
             raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
+        if (view.cls or has_unknown_decorator(view.callback)) and (inner := view_inside(view.callback)):
+            # Decorators such as login_required stay outside, so that they also run for a replay.
+            return with_view_inside(view.callback, self.protect(inner))
         return self._protect_class(view) if view.cls else self._protect_function(view)
 
     def _protect_function(self, view: ViewInUse) -> Any:

@@ -6,7 +6,8 @@ import json
 from functools import partial, wraps
 
 import pytest
-from django.contrib.auth.decorators import login_required
+from django.contrib.admin.views.decorators import staff_member_required
+from django.contrib.auth.decorators import login_required, permission_required, user_passes_test
 from django.contrib.auth.mixins import UserPassesTestMixin
 from django.contrib.auth.models import Group, User
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
@@ -17,6 +18,7 @@ from django.test import Client
 from django.urls import include, path, resolve, reverse
 from django.utils.decorators import method_decorator
 from django.views import View
+from django.views.decorators.cache import never_cache
 from django.views.decorators.csrf import csrf_exempt, csrf_protect
 from django.views.decorators.http import require_POST
 from rest_framework.authentication import SessionAuthentication
@@ -169,6 +171,9 @@ PROTECTED = {
     "View": Page.as_view(),
     "View under csrf_exempt": csrf_exempt(Page.as_view()),
     "View with an atomic handler": decorated(Page, "post", transaction.atomic).as_view(),
+    "login_required function": login_required(order),
+    "login_required View": login_required(Page.as_view()),
+    "login_required APIView": login_required(Api.as_view()),
     "asynchronous View": AsyncPage.as_view(),
 }
 
@@ -184,9 +189,9 @@ def test_a_repeated_request_acts_once(serve, send, kind):
 @pytest.mark.django_db(transaction=True)
 def test_views_are_protected_under_atomic_requests(serve, send, monkeypatch):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
-    for kind in ("APIView", "viewset", "function", "View"):
+    for kind in PROTECTED.keys() - {"asynchronous function", "asynchronous View"}:
         serve(protect([path("", PROTECTED[kind])]))
-        assert_replayed(send(), send())
+        assert_replayed(send(key=kind.replace(" ", "-")), send(key=kind.replace(" ", "-")))
 
 
 def test_one_protected_handler_may_call_another(serve, send):
@@ -199,6 +204,7 @@ OWN = {
     "viewset": namesake(Orders, IdempotencyMixin).as_view({"post": "create"}),
     "api_view": idempotent(api_order),
     "function": login_required(idempotent_view(order)),
+    "login_required function": login_required(idempotent_view(order)),
     "View": idempotent_view(namesake(Page)).as_view(),
 }
 
@@ -232,13 +238,42 @@ def test_a_replay_checks_access_again(serve, send, kind):
     assert send().status_code == 403
 
 
+@pytest.mark.parametrize("kind", ["function", "asynchronous function", "View", "asynchronous View", "viewset"])
+@pytest.mark.parametrize(
+    "check",
+    [staff_member_required(login_url="/in/"), permission_required("auth.add_group", login_url="/in/")],
+    ids=["staff", "permission"],
+)
+def test_the_decorators_of_django_stay_around_the_protection(serve, send, kind, check):
+    view = never_cache(require_POST(login_required(check(PROTECTED[kind]))))
+    serve([*protect([path("", view)]), path("original", view)])
+    User.objects.update(is_superuser=True)
+    assert_replayed(send(), retry := send())
+    assert "no-store" in retry["Cache-Control"]
+    assert (listed(protected=True), check_views()) == (["POST /"], [])
+    Group.objects.all().delete()
+    assert send("/original", key=None).status_code == 201
+    User.objects.update(is_staff=False, is_superuser=False)
+    assert send().url == "/in/?next=/"
+
+
+def test_the_marks_on_a_decorated_view_stay(serve):
+    view = user_passes_test(bool, login_url="/in/")(Api.as_view())
+    view.csrf_exempt, view.login_required = False, True
+    serve(protect([path("", view)]))
+    protected = resolve("/").func
+    assert protected is not view
+    assert (protected.csrf_exempt, protected.login_required, protected.login_url) == (False, True, "/in/")
+
+
 def test_only_a_view_that_was_exempt_from_csrf_checks_is_exempt(serve):
     serve(protect([path("a", Page.as_view()), path("b", csrf_exempt(Page.as_view()))], required=False))
     assert [Client(enforce_csrf_checks=True).post(url).status_code for url in ("/a", "/b")] == [403, 201]
 
 
 LEFT = {
-    "login_required function": (login_required(order), "skip one of its decorators"),
+    "unknown decorator below login_required": (login_required(staff_only(order)), "skip one of its decorators"),
+    "unknown decorator above login_required": (staff_only(login_required(order)), "skip one of its decorators"),
     "csrf_protect function": (csrf_protect(order), "skip one of its decorators"),
     "function under an unknown decorator": (staff_only(order), "skip one of its decorators"),
     "function under one without wraps": (without_wraps(order), "skip one of its decorators"),
