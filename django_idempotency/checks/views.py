@@ -116,7 +116,8 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
             protection.view,
         )
     if policy.scope in GENERIC and not protection.own_scope:
-        yield from () if policy.allow_anonymous else _anonymous(protection)
+        if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
+            yield from _anonymous(protection)
     elif protection.skips_decorator and policy.verify is None:
         yield found(
             "W045",
@@ -172,7 +173,8 @@ def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
             "W023",
             f"It {why}. The keys of anonymous callers have no scope, so they get 403 anonymous-scope.",
             "Set a scope in the policy that is different for each caller, such as by_user_or_session, or admit only "
-            "authenticated callers. With allow_anonymous=True, they are served without protection.",
+            "authenticated callers. With allow_anonymous=True, they are served without protection, except in PHASED "
+            "mode.",
             protection.view,
         )
 

@@ -991,6 +991,12 @@ class TestAnonymousScope:
         settings.IDEMPOTENCY = {"SCOPE": scope}
         assert ids(of_views(type("Deaf", (_Protected,), {"authentication_classes": ()}).as_view())) == {"W023"}
 
+    @each("mode", ["atomic", "leased", "phased"])
+    def test_allow_anonymous_ends_the_warning_except_in_phased_mode(self, of_views, mode):
+        policy = IdempotencyPolicy(allow_anonymous=True, mode=mode)
+        cls = type("Open", (_Protected,), {"permission_classes": (), "idempotency_policy": policy})
+        assert ("W023" in ids(of_views(cls.as_view()))) is (mode == "phased")
+
     def test_an_action_that_opens_itself(self, settings):
         class Things(IdempotencyMixin, GenericViewSet):
             def create(self, request):
