@@ -8,7 +8,8 @@ from itertools import accumulate
 MAX_DEPTH = 750
 """Python allows 1000 calls inside each other by default, of which the server and the middleware need some."""
 
-_STEPS = {ord("["): 1, ord("{"): 1, ord("]"): -1, ord("}"): -1}
+_STEPS = {ord("["): 1, ord("]"): -1}
+_AS_SQUARE_BRACKETS = bytes.maketrans(b"{}", b"[]")
 _OTHER_BYTES = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 
 
@@ -21,8 +22,10 @@ def is_too_deep(chunks: Iterable[bytes]) -> bool:
             unescaped = unescaped.replace(b"\\\\", b"").replace(b'\\"', b"")
         open_escape = b"\\" if unescaped.endswith(b"\\") else b""
         # Most strings have no bracket. Two quotes less change nothing about what is inside a string.
-        parts = unescaped.translate(None, _OTHER_BYTES).replace(b'""', b"").split(b'"')
+        parts = unescaped.translate(_AS_SQUARE_BRACKETS, _OTHER_BYTES).replace(b'""', b"").split(b'"')
         brackets = b"".join(parts[is_in_string::2])  # Every other part is the inside of a string.
+        # Going up one level and down again reaches no new depth. This leaves little of a long list of objects.
+        brackets = brackets.replace(b"][", b"")
         depths = list(accumulate(map(_STEPS.__getitem__, brackets), initial=depth))
         if max(depths) > MAX_DEPTH:
             return True

@@ -70,6 +70,14 @@ def test_brackets_in_strings_are_no_nesting_wherever_a_chunk_ends(size):
         assert is_too_deep(raw[start : start + size] for start in range(0, len(raw), size)) is expected
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize("size", [1, 7, 100_000])
+@pytest.mark.parametrize("depth", [MAX_DEPTH, MAX_DEPTH + 1])
+def test_the_limit_of_nesting_is_exact_when_each_level_has_siblings(size, depth):
+    raw = b"[{},[]," * (depth - 1) + b"{}" + b",{}]" * (depth - 1)
+    assert is_too_deep(raw[start : start + size] for start in range(0, len(raw), size)) is (depth > MAX_DEPTH)
+
+
 @pytest.mark.parametrize("key", ["undefined", "null", "None", "<nil>", "NaN", '"[object Object]"'])
 def test_a_key_that_stands_for_a_missing_value_is_refused(key):
     for response in (post("{}", sent_key=key), post({"id": key.strip('"')}, key=from_body("id"))):
