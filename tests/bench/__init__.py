@@ -2,4 +2,6 @@
 
 ``views`` holds what is compared, and ``cases`` what is sent to it. ``workers`` starts a ``worker`` for each version of
 the package, ``measure`` gives them turns, and ``comparison`` makes the tables.
+
+``failures``, ``growth``, ``workflows`` and the other modules with a ``main`` are commands of their own.
 """

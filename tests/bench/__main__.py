@@ -1,39 +1,38 @@
 """Measures what protection costs, and prints it as Markdown.
 
-python -m tests.bench                                   # a few minutes, quiet machine wanted
+python -m tests.bench                                     # a few minutes, on a quiet machine
+python -m tests.bench --against main                      # also the ratios to that commit
 python -m tests.bench --rows instructions --against main  # on any machine: what a change has cost
-python -m tests.bench --rows throughput counting        # under gunicorn
-python -m tests.bench --rows --sealed 1000000           # only how a claim fares beside a million sealed rows
+python -m tests.bench --rows throughput counting          # under gunicorn
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import shutil
 import sys
 import time
 from collections.abc import Iterator
 
-from tests.support.releases import FORMATS
-
 from . import callgrind
 from .command import run
 
-USUAL = ("warm", "cold", "large", "instructions", "memory", "calls")
+USUAL = ("warm", "cold", "pgbouncer", "large", "instructions", "memory", "calls")
 ROWS = (*USUAL, "throughput", "counting")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--rows", nargs="*", choices=ROWS, default=USUAL, help=f"default: {' '.join(USUAL)}")
-    parser.add_argument("--against", default=FORMATS[2][:8], metavar="COMMIT", help="default: %(default)s")
+    parser.add_argument("--against", metavar="COMMIT", help="also measure this commit, and print the ratios to it")
     parser.add_argument("--rounds", type=int, default=20, help="rounds in which each variant has one turn")
     parser.add_argument("--clients", type=int, default=4, help="clients at once where throughput is measured")
-    parser.add_argument("--sealed", type=int, default=0, help="sealed rows for the measurement of claims; 0: none")
     run(parser, _report)
 
 
 def _report(options: argparse.Namespace) -> Iterator[str]:
-    from . import counting, growth, workers
+    from . import counting, workers
     from .comparison import Comparison
     from .peers import INSTALLED
 
@@ -41,15 +40,15 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
         raise SystemExit("--rounds must be 2 or more.")
     if "instructions" in options.rows and not callgrind.is_installed():
         raise SystemExit("Counting instructions needs valgrind and a C compiler. Install them, or choose other --rows.")
-    if options.sealed:
-        with growth.filled(options.sealed):
-            yield from growth.sentences(options.sealed, *growth.measure(options.rounds))
-        yield ""
+    if "pgbouncer" in options.rows and not shutil.which("pgbouncer", path=f"{os.environ['PATH']}:/usr/sbin"):
+        raise SystemExit("PgBouncer is not installed. Install it, or choose other --rows.")
+    if options.against and options.write:
+        raise SystemExit("The manual shows no earlier commit. Leave out --against or --write.")
     if INSTALLED:
         yield f"Beside {', '.join(f'{name} {number}' for name, number in INSTALLED.items())}:"
         yield ""
-    with workers.today_and(options.against) as (today, other):
-        comparison = Comparison(today, other, options.against, options.rounds)
+    with workers.today_and(options.against) as versions:
+        comparison = Comparison(versions, options.against, options.rounds)
         for row in USUAL:
             if row in options.rows:
                 began = time.monotonic()

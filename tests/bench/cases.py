@@ -28,6 +28,7 @@ class Case:
 
 WARM = Case("warm", 15)
 COLD = Case("cold", 4, conn_max_age=0)
+PGBOUNCER = Case("PgBouncer", 10, conn_max_age=0)
 REPLAY = Case("replay", 10, replay=True)
 LARGE_REQUEST = Case("100 kB request", 3, request_bytes=100_000)
 LARGE_REPLAY = Case("1 MB replay", 2, replay=True, reference=WITH_LARGE_ANSWER)

@@ -3,39 +3,42 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from statistics import median
 
 from . import measure, worker
-from .cases import COLD, LARGE_REPLAY, LARGE_REQUEST, REPLAY, WARM, Case
+from .cases import COLD, LARGE_REPLAY, LARGE_REQUEST, PGBOUNCER, REPLAY, WARM, Case
 from .measure import UNPROTECTED, Variant
-from .report import interval, table
-from .workers import Worker
+from .report import ratio, table
+from .workers import Worker, behind_pgbouncer
 
 Series = dict[str, list[float]]
 """By the name of a variant, its figure in each round."""
 
 PEER = "drf-idempotency"
+MODES = ("ATOMIC", "LEASED")
 
 
 class Comparison:
-    def __init__(self, today: Worker, other: Worker, commit: str, rounds: int) -> None:
-        self._today, self._commit, self._rounds = today, commit, rounds
-        self._variants = measure.variants(today, other, commit)
+    def __init__(self, versions: Sequence[Worker], commit: str | None, rounds: int) -> None:
+        self._versions, self._today, self._commit, self._rounds = versions, versions[0], commit, rounds
+        self._variants = measure.variants(versions, commit)
         self._tables: dict[str, dict[str, dict[str, str]]] = defaultdict(dict)
         self._ratios: list[tuple[str, ...]] = []
+        self._ratios_to_commit: list[tuple[str, ...]] = []
 
     def calls(self) -> None:
-        ours = [each for each in self._variants if each.path == "/atomic/"]
-        ways = [way for (way,) in measure.in_workers(ours, worker.calls, WARM).values()]
-        self._ratios.append(("calls", *(f"{len(way.calls)} in {len(way.files)} files" for way in ways)))
+        ours = [each for each in self._variants if each.path in ("/atomic/", "/leased/")]
+        self._tables["calls in the package"][WARM.name] = {
+            each.name: f"{len(way.calls)} in {len(way.files)} files"
+            for each, (way,) in measure.in_workers(ours, worker.calls, WARM).items()
+        }
 
     def instructions(self) -> None:
         for case, counts in measure.instructions(self._variants).items():
             series = self._column("million instructions", case, counts, 1e-6)
-            self._ratio(f"instructions, {case.name}", series, f"{self._commit}, ATOMIC")
-            if not case.replay:
-                self._ratio("instructions, LEASED", series, f"{self._commit}, LEASED", "LEASED")
+            self._compare_with_commit(f"instructions, {case.name}", series)
 
     def warm(self) -> None:
         self._time(WARM, PEER)
@@ -44,14 +47,20 @@ class Comparison:
     def cold(self) -> None:
         self._time(COLD, PEER)
 
+    def pgbouncer(self) -> None:
+        with ExitStack() as stack:
+            pooled = [stack.enter_context(behind_pgbouncer(each)) for each in self._versions]
+            self._time(PGBOUNCER, PEER, measure.variants(pooled, self._commit))
+
     def large(self) -> None:
         self._time(LARGE_REQUEST, PEER)
         self._time(LARGE_REPLAY, "floor")
 
     def memory(self) -> None:
-        for case in (WARM, LARGE_REQUEST, LARGE_REPLAY):
+        for case in (WARM, REPLAY, COLD, LARGE_REQUEST, LARGE_REPLAY):
             peaks = measure.in_workers(self._variants, worker.peak_bytes, case)
             self._tables["peak kB"][case.name] = {each.name: f"{peak / 1000:,.0f}" for each, (peak,) in peaks.items()}
+            self._compare_with_commit(f"memory, {case.name}", {each.name: peak for each, peak in peaks.items()})
 
     def throughput(self, clients: int) -> None:
         served = [each for each in self._variants if each.worker is self._today]
@@ -68,15 +77,17 @@ class Comparison:
             ]
             yield from table((unit, *columns), (row for row in rows if any(row[1:])))
             yield ""
-        if self._ratios:
-            yield from table(("ATOMIC", "this version", self._commit), self._ratios)
-            yield ""
+        for head, ratios in (("ratio", self._ratios), (f"this version / {self._commit}", self._ratios_to_commit)):
+            if ratios:
+                yield from table((head, *MODES), ratios)
+                yield ""
 
-    def _time(self, case: Case, yardstick: str) -> None:
-        turns = measure.in_workers(self._variants, worker.seconds, case, self._rounds)
+    def _time(self, case: Case, yardstick: str, variants: Sequence[Variant] = ()) -> None:
+        turns = measure.in_workers(variants or self._variants, worker.seconds, case, self._rounds)
         clock = {each: [turn.clock for turn in values] for each, values in turns.items()}
         series = self._column("ms", case, clock, 1000)
         self._ratio(case.name, series, yardstick if yardstick in series else "floor")
+        self._compare_with_commit(case.name, series)
         if case is LARGE_REPLAY:
             processor = {each.name: [turn.processor for turn in values] for each, values in turns.items()}
             self._ratio(f"{case.name}, application's processor", processor, yardstick)
@@ -93,9 +104,12 @@ class Comparison:
         self._tables[unit][case.name] = cells
         return series
 
-    def _ratio(self, what: str, series: Series, yardstick: str, mode: str = "ATOMIC") -> None:
-        cells = (
-            interval([series[name], series[yardstick]], lambda ours, theirs: median(ours) / median(theirs))
-            for name in (mode, f"{self._commit}, {mode}")
-        )
-        self._ratios.append((f"{what} / {yardstick.partition(',')[0]}", *cells))
+    def _ratio(self, what: str, series: Series, yardstick: str) -> None:
+        # The floor has a variant for LEASED. Other packages have no modes.
+        cells = (ratio(series[mode], series.get(f"{yardstick}, {mode}", series[yardstick])) for mode in MODES)
+        self._ratios.append((f"{what} / {yardstick}", *cells))
+
+    def _compare_with_commit(self, what: str, series: Series) -> None:
+        if self._commit:
+            cells = (ratio(series[mode], series[f"{self._commit}, {mode}"]) for mode in MODES)
+            self._ratios_to_commit.append((what, *cells))

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from django.core.management import call_command
 from django.db import connection, connections
+
+from example_project.demo.postgres import database_url
 
 
 @contextmanager
@@ -27,6 +30,12 @@ def created(name: str, template: str = "template1") -> Iterator[None]:
         yield
     finally:
         _on_server(drop)
+
+
+def direct_url() -> str:
+    """The URL of the benchmark's database, for packages that keep their own pool. It never leads to PgBouncer."""
+    server = urlsplit(database_url())
+    return f"postgresql://{server.netloc}/{connection.settings_dict['NAME']}?{server.query}".rstrip("?")
 
 
 def make_tables() -> None:

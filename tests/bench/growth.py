@@ -1,21 +1,29 @@
-"""Whether a claim slows down as the table fills: the same claims beside none and beside many sealed rows."""
+"""How many keys are claimed and sealed in a second beside many records, and on an empty table.
+
+python -m tests.bench.growth                    # 5 GB of disk, on a quiet machine
+python -m tests.bench.growth --records 100000
+"""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from statistics import median, quantiles
-from uuid import uuid4
+import argparse
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from statistics import median
 
-from django.db import connections, transaction
+from django.db import connection
 
-from django_idempotency.core.states import ClaimRow, IdempotencyMode, Verdict
-from django_idempotency.storage import store_for
+from tests.support.releases import ROOT
 
+from . import worker
+from .command import run
 from .database import created
+from .measure import in_turns
+from .report import ratio, table
+from .workers import Worker, started
 
-EMPTY, FILLED = "default", "filled"
+CLAIMS_PER_TURN = 200
 
 # Ids in the order of their hash, as real ones are; expiry over the coming day, as with the default retention.
 _FILL = """
@@ -29,49 +37,61 @@ SELECT
     '[["Content-Type", "application/json"]]', convert_to(repeat('x', 100), 'UTF8'), 0
 FROM generate_series(1, %s) AS n
 """
+_SIZE = "SELECT sum(pg_total_relation_size(relid))::bigint FROM pg_partition_tree('idempotency_key')"
 
 
-@contextmanager
-def filled(rows: int) -> Iterator[None]:
-    """A copy of the benchmark's database, as empty as it is now, with ``rows`` sealed ones."""
-    names = [connections[alias].settings_dict["NAME"] for alias in (EMPTY, FILLED)]
-    with created(names[1], template=names[0]), connections[FILLED].cursor() as cursor:
-        cursor.execute(_FILL, (rows, rows))
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m tests.bench.growth", description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--records", type=int, default=10_000_000, help="sealed records in the full table")
+    parser.add_argument("--clients", type=int, default=2, help="processes that claim at the same time")
+    parser.add_argument("--rounds", type=int, default=20, help="rounds in which each table has one turn")
+    run(parser, _report)
+
+
+def _report(options: argparse.Namespace) -> Iterator[str]:
+    if min(options.records, options.clients, options.rounds) < 1:
+        raise SystemExit("--records, --clients and --rounds must be 1 or more.")
+    full = connection.settings_dict["NAME"]
+    empty = f"{full}_empty"
+    with created(empty, template=full), ExitStack() as stack:
+        size = _fill(options.records)
+        clients = {
+            name: [stack.enter_context(started(ROOT, name)) for _ in range(options.clients)] for name in (empty, full)
+        }
+        for group in clients.values():
+            _claim_together(group)  # This warms up connections, plans and caches.
+        rates = in_turns(list(clients), options.rounds, lambda name: _claim_together(clients[name]))
+    added = (options.rounds + 1) * options.clients * CLAIMS_PER_TURN
+    yield (
+        f"The full table takes {size / 1e6:,.0f} MB with its indexes. "
+        f"During the run, {options.clients} clients add {added:,} records to each table."
+    )
+    yield ""
+    yield from table(
+        ("records at the start", "claims a second", "ratio"),
+        [
+            ("0", f"{median(rates[empty]):,.0f}", ""),
+            (f"{options.records:,}", f"{median(rates[full]):,.0f}", ratio(rates[full], rates[empty])),
+        ],
+    )
+
+
+def _fill(records: int) -> int:
+    """Insert sealed records, and return the size of the table in bytes."""
+    with connection.cursor() as cursor:
+        cursor.execute(_FILL, (records, records))
         cursor.execute("VACUUM ANALYZE")
         cursor.execute("CHECKPOINT")
-        yield
+        cursor.execute(_SIZE)
+        return int(cursor.fetchone()[0])
 
 
-def measure(rounds: int, claims: int = 100) -> tuple[list[float], list[float]]:
-    """Medians of the time of a claim, in seconds, one a round, on the empty and on the filled database."""
-    blocks: dict[str, list[float]] = {EMPTY: [], FILLED: []}
-    for number in range(rounds + 1):
-        for alias in (EMPTY, FILLED) if number % 2 else (FILLED, EMPTY):
-            latency = median(_claim(alias) for _ in range(claims))
-            if number:  # the first round warms up
-                blocks[alias].append(latency)
-    return blocks[EMPTY], blocks[FILLED]
+def _claim_together(clients: Sequence[Worker]) -> float:
+    """Return how many claims the clients make in a second, all together."""
+    with ThreadPoolExecutor(len(clients)) as pool:
+        seconds = max(pool.map(lambda client: client.call(worker.time_claims, CLAIMS_PER_TURN), clients))
+    return len(clients) * CLAIMS_PER_TURN / seconds
 
 
-def _claim(alias: str) -> float:
-    claim = ClaimRow(
-        id=uuid4(), scope="user:5 bench.Atomic:POST", key=str(uuid4()), fingerprint=bytes(32), fingerprint_scheme=1,
-        owner_token=uuid4(), mode=IdempotencyMode.ATOMIC, lease=30.0, max_wait=1.5,
-    )  # fmt: skip
-    with transaction.atomic(using=alias):
-        before = time.perf_counter()
-        answer = store_for(alias).claim(claim, watch_transaction=True)
-        latency = time.perf_counter() - before
-        transaction.set_rollback(True, using=alias)
-    if answer.verdict is not Verdict.CLAIMED:
-        raise RuntimeError(f"Not the expected answer: {answer}")
-    return latency
-
-
-def sentences(rows: int, empty: list[float], filled: list[float]) -> Iterator[str]:
-    ratios = [many / none for many, none in zip(filled, empty, strict=True)]
-    lower, middle, upper = quantiles(ratios, n=4)
-    yield (
-        f"A claim beside {rows:,} sealed rows takes {median(filled) * 1e6:.0f} µs, beside none "
-        f"{median(empty) * 1e6:.0f} µs: {middle:.2f} times as long ({lower:.2f} to {upper:.2f})."
-    )
+if __name__ == "__main__":
+    main()

@@ -20,6 +20,7 @@ from .peers import INSTALLED
 from .workers import Worker, started
 
 T = TypeVar("T")
+V = TypeVar("V")
 
 UNPROTECTED = "/unprotected/"
 SERVING_WORKERS = 2
@@ -35,16 +36,16 @@ class Variant:
         return not (case.replay and self.path == UNPROTECTED)
 
 
-def variants(today: Worker, other: Worker, commit: str) -> list[Variant]:
+def variants(versions: Sequence[Worker], commit: str | None) -> list[Variant]:
+    today, *others = versions
+    of_commit = {"unprotected": UNPROTECTED, "ATOMIC": "/atomic/", "LEASED": "/leased/"}
     return [
         Variant("unprotected", UNPROTECTED, today),
         Variant("floor", "/floor-atomic/", today),
         Variant("floor, LEASED", "/floor-leased/", today),
         Variant("ATOMIC", "/atomic/", today),
         Variant("LEASED", "/leased/", today),
-        Variant(f"{commit}, unprotected", UNPROTECTED, other),
-        Variant(f"{commit}, ATOMIC", "/atomic/", other),
-        Variant(f"{commit}, LEASED", "/leased/", other),
+        *(Variant(f"{commit}, {name}", path, other) for other in others for name, path in of_commit.items()),
         *(Variant(name, f"/{name}/", today) for name in INSTALLED),
     ]
 
@@ -55,7 +56,7 @@ def in_workers(
     among = [each for each in among if each.takes(case)]
     for each in among:
         each.worker.call(worker.warm_up, each.path, case)
-    return _in_turns(among, rounds, lambda each: each.worker.call(probe, each.path, case))
+    return in_turns(among, rounds, lambda each: each.worker.call(probe, each.path, case))
 
 
 def instructions(among: Sequence[Variant]) -> dict[Case, dict[Variant, list[float]]]:
@@ -78,13 +79,14 @@ def instructions(among: Sequence[Variant]) -> dict[Case, dict[Variant, list[floa
 def throughput(among: Sequence[Variant], rounds: int, clients: int) -> dict[Variant, float]:
     """Requests a second of this tree under gunicorn."""
     with ApiServer(GUNICORN, workers=SERVING_WORKERS, threads=1) as server, Clients(server.address, clients) as sending:
-        rates = _in_turns(among, rounds + 1, lambda each: sending.block(each.path, WARM.requests).throughput)
+        rates = in_turns(among, rounds + 1, lambda each: sending.block(each.path, WARM.requests).throughput)
     # The first round warms up.
     return {each: median(values[1:]) for each, values in rates.items()}
 
 
-def _in_turns(among: Sequence[Variant], rounds: int, turn: Callable[[Variant], T]) -> dict[Variant, list[T]]:
-    results: dict[Variant, list[T]] = {each: [] for each in among}
+def in_turns(among: Sequence[V], rounds: int, turn: Callable[[V], T]) -> dict[V, list[T]]:
+    """Give each a turn in every round, in random order, so that a busy moment of the machine favours none."""
+    results: dict[V, list[T]] = {each: [] for each in among}
     for _ in range(rounds):
         for each in random.sample(among, len(among)):
             results[each].append(turn(each))

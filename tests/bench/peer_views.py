@@ -10,14 +10,14 @@ from typing import Any
 
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import User
-from django.db import connection
 from django.urls import URLPattern, path
 from django.views.decorators.csrf import csrf_exempt
 from rest_framework.authentication import BaseAuthentication
 from rest_framework.request import Request
 
+from .database import direct_url
 from .peers import INSTALLED
-from .views import Unprotected
+from .views import Unprotected, View
 
 
 def prepare() -> None:
@@ -27,7 +27,7 @@ def prepare() -> None:
     if "idemkit" in INSTALLED:
         from idemkit.backends.postgres import init_pg
 
-        async_to_sync(init_pg)(_url())
+        async_to_sync(init_pg)(direct_url())
 
 
 USER = User(pk=5)
@@ -40,41 +40,34 @@ class Authentication(BaseAuthentication):
 
 
 def urls() -> Iterator[URLPattern]:
-    makers = {"drf-idempotency": _drf_idempotency, "drf-idempotencykey": _drf_idempotencykey, "idemkit": _idemkit}
+    makers = {"drf-idempotency": drf_idempotency, "drf-idempotencykey": drf_idempotencykey, "idemkit": idemkit}
     for name in INSTALLED:
-        yield path(f"{name}/", makers[name]())
+        yield path(f"{name}/", makers[name](Peer))
 
 
 class Peer(Unprotected):
     authentication_classes = (Authentication,)  # type: ignore[assignment]
 
 
-def _drf_idempotency() -> Any:
+def drf_idempotency(view: type[View]) -> Any:
     # Not its decorator, which renders a response that the REST framework has not made ready.
     from drf_idempotency.middleware import IdempotencyMiddleware
 
-    return csrf_exempt(IdempotencyMiddleware(Peer.as_view()).__call__)
+    return csrf_exempt(IdempotencyMiddleware(view.as_view()).__call__)
 
 
-def _drf_idempotencykey() -> Any:
+def drf_idempotencykey(view: type[View]) -> Any:
     from drf_idempotencykey.mixins import DrfIdempotencyKeyMixin
 
-    protected: Any = type("Protected", (DrfIdempotencyKeyMixin, Peer), {})
+    protected: Any = type("Protected", (DrfIdempotencyKeyMixin, view), {})
     return protected.as_view()
 
 
-def _idemkit() -> Any:
+def idemkit(view: type[View]) -> Any:
     from idemkit import HttpConfig, PostgresBackend
     from idemkit.contrib.drf import idempotent_view
 
-    backend = PostgresBackend.from_url(_url())
+    backend = PostgresBackend.from_url(direct_url())
     mixin = idempotent_view(backend=backend, config=HttpConfig(scope=lambda request: str(request.user.pk)))
-    protected: Any = type("Protected", (mixin, Peer), {})
+    protected: Any = type("Protected", (mixin, view), {})
     return protected.as_view()
-
-
-def _url() -> str:
-    parameters = connection.get_connection_params()
-    names = {"host": "host", "port": "port", "user": "user", "password": "password"}
-    query = "&".join(f"{name}={parameters[key]}" for key, name in names.items() if parameters.get(key))
-    return f"postgresql:///{connection.settings_dict['NAME']}?{query}"

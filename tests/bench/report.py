@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib.metadata import version
 from pathlib import Path
+from statistics import median
 
 from django.db import connection
 
@@ -43,6 +44,11 @@ def interval(columns: Sequence[Sequence[float]], statistic: Callable[..., float]
     redrawn = sorted(statistic(*zip(*dice.choices(rounds, k=len(rounds)), strict=True)) for _ in range(1000))
     middle, lower, upper = (f"{value:.{digits}f}" for value in (statistic(*columns), redrawn[50], redrawn[-51]))
     return f"{middle} ({lower} to {upper})" if len(rounds) > 1 else middle
+
+
+def ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
+    """The ratio of two medians, with its interval."""
+    return interval([ours, theirs], lambda one, other: median(one) / median(other))
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:

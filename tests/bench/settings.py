@@ -13,8 +13,9 @@ IDEMPOTENCY = {}
 ROOT_URLCONF = env.str("BENCH_URLS", default="tests.bench.urls")
 MIDDLEWARE = ["django.middleware.security.SecurityMiddleware", "django.middleware.common.CommonMiddleware"]
 
-# Dropped at the end, so never the one that was named. "filled" is a copy with many sealed rows (growth.py).
+# Dropped at the end, so never the one that was named.
 DATABASES["default"]["NAME"] = env.str("BENCH_DATABASE", default=f"{DATABASES['default']['NAME']}_bench")
 DATABASES["default"]["CONN_MAX_AGE"] = None
 DATABASES["default"]["ATOMIC_REQUESTS"] = False
-DATABASES["filled"] = {**DATABASES["default"], "NAME": f"{DATABASES['default']['NAME']}_filled"}
+if pooler_port := env.str("BENCH_POOLER_PORT", default=""):
+    DATABASES["default"].update(HOST="127.0.0.1", PORT=pooler_port, DISABLE_SERVER_SIDE_CURSORS=True)

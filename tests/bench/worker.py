@@ -88,7 +88,7 @@ def instructions(path: str, case: Case, folder: Path) -> float:
 def peak_bytes(path: str, case: Case) -> float:
     """Of what Python allocates. The buffers of libpq are not among it."""
     caller, peaks = _caller(path, case), []
-    for _ in range(3):
+    for _ in range(3 * case.requests):  # The peaks of equal small requests differ by a tenth.
         tracemalloc.start()
         caller.post()
         peaks.append(tracemalloc.get_traced_memory()[1])
@@ -100,6 +100,16 @@ def calls(path: str, case: Case) -> way.Way:
     with way.recorded() as walked:
         _caller(path, case).post()
     return walked
+
+
+def time_claims(count: int) -> float:
+    """Return the seconds that it takes to claim and seal so many new keys, with no view and no effect."""
+    from .functions import do_nothing  # It can be imported only after Django is set up.
+
+    began = time.perf_counter()
+    for _ in range(count):
+        do_nothing(key=str(uuid4()))
+    return time.perf_counter() - began
 
 
 def serve() -> None:

@@ -39,23 +39,40 @@ class Worker:
 
 
 @contextmanager
-def started(root: Path, database_name: str, under: Sequence[str] = ()) -> Iterator[Worker]:
+def started(root: Path, database_name: str, under: Sequence[str] = (), **variables: str) -> Iterator[Worker]:
     ours, theirs = Pipe()
     command = [*under, sys.executable, "-c", "from tests.bench.worker import serve; serve()", str(theirs.fileno())]
     # With random hashes, the same look-up takes other instructions in each process.
-    environment = {**os.environ, "BENCH_DATABASE": database_name, "PYTHONHASHSEED": "0"}
+    environment = {**os.environ, "BENCH_DATABASE": database_name, "PYTHONHASHSEED": "0", **variables}
     with subprocess.Popen(command, cwd=root, env=environment, pass_fds=[theirs.fileno()]), ours:
         theirs.close()
         yield Worker(root, database_name, ours)
 
 
 @contextmanager
-def today_and(commit: str) -> Iterator[tuple[Worker, Worker]]:
-    """A worker of this tree, and one of the commit: with today's benchmark, on tables from its own migrations."""
+def today_and(commit: str | None) -> Iterator[tuple[Worker, ...]]:
+    """A worker of this tree, and one of the commit if given, which runs today's benchmark on its own tables."""
     name = connection.settings_dict["NAME"]
+    if commit is None:
+        with started(ROOT, name) as today:
+            yield (today,)
+        return
     with TemporaryDirectory() as folder, database.created(f"{name}_other"):
         root = export(commit, Path(folder))
         shutil.copytree(Path(__file__).parent, root / "tests" / "bench", dirs_exist_ok=True)
         with started(ROOT, name) as today, started(root, f"{name}_other") as other:
             other.call(database.make_tables)
             yield today, other
+
+
+@contextmanager
+def behind_pgbouncer(like: Worker) -> Iterator[Worker]:
+    """A new worker of the same version and database, which connects through PgBouncer in transaction mode."""
+    from tests.support.poolers import pgbouncer  # It needs pytest, which the other rows do not.
+
+    with (
+        TemporaryDirectory() as folder,
+        pgbouncer(Path(folder), size=2, entry={**connection.settings_dict, "NAME": like.database}) as port,
+        started(like.root, like.database, BENCH_POOLER_PORT=str(port)) as worker,
+    ):
+        yield worker
