@@ -31,7 +31,7 @@ def require_signature(plan: Plan, request: HttpRequest, seen: Any) -> None:
             raise MalformedBody(BROKEN_OFF) from error
         if isinstance(error, DatabaseFailure):
             refuse_outage(error)
-        raise
+        raise error  # noqa: TRY201 - On Python 3.10, a bare raise would bring the traceback back.
     if not is_valid:
         raise InvalidSignature
 
