@@ -21,6 +21,8 @@ import pytest
 from django.db import connection
 from django.utils import translation
 
+from tests.support import claim_paths
+
 DATABASE = pytest.StashKey[str]()
 
 TIERS = ("quick", "wide", "full", "thorough")
@@ -167,6 +169,14 @@ def own_leases() -> Iterator[None]:
     yield
     for left in renewal._renewer()._renewals.copy():
         left.stop()
+
+
+@pytest.fixture(autouse=True)
+def claim_path(request: pytest.FixtureRequest) -> Iterator[str]:
+    """The path of the run, unless the test chooses its own with ``claim_paths.on()``."""
+    path = getattr(request, "param", None) or claim_paths.path_of_run()
+    with claim_paths.taking(path):
+        yield path
 
 
 @pytest.fixture

@@ -48,6 +48,7 @@ class Edit:
 
 
 CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
+PLAIN = "storage/new_sessions.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/companions/verification.py", "if not is_valid:", "if False:"),),
@@ -58,6 +59,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
             "PARTITION OF idempotency_key",
         ),
         Edit(CLAIM, ") ON CONFLICT (id) DO NOTHING;", ");"),
+        Edit(PLAIN, "ON CONFLICT (id) DO NOTHING ", ""),
     ),
     "owner token in the seal": (Edit(SEAL, " AND k.owner_token = p_token;", ";"),),
     "second look of the claim": (Edit(CLAIM, "IF sealed_until > clock_timestamp() THEN", "IF false THEN"),),
@@ -68,6 +70,16 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
             "PERFORM FROM idempotency_key_sealed AS k WHERE k.expires_at <= latest AND",
         ),
     ),
+    "plain: second look": (Edit(PLAIN, "if inserted and not sealed:", "if inserted:"),),
+    "plain: reach of the look": (Edit(PLAIN, "_sealed WHERE id", "_sealed WHERE expires_at <= %(latest)s AND id"),),
+    "plain: withdrawn claim": (Edit(PLAIN, "AND EXISTS (SELECT FROM sealed)", "AND false"),),
+    "plain: new partitions": (Edit(PLAIN, "pg_partition_root('idempotency_key_sealed')", "1"),),
+    "plain: isolation check": (Edit(PLAIN, " AND current_setting('transaction_isolation') = 'read committed'", ""),),
+    "plain: owner token": (Edit(PLAIN, "owner_token = %s RETURNING", "%s <> '' RETURNING"),),
+    "plain: COMMIT needs a seal": (Edit(PLAIN, "current_setting('not sealed: lost')", "1"),),
+    "plain: durable seal": (Edit(PLAIN, "'synchronous_commit', 'local'", "'synchronous_commit', 'off'"),),
+    "plain: limit of silence": (Edit(PLAIN, "if silence is not None:", "if False:"),),
+    "plain: standby": (Edit(PLAIN, "{PRIMARY}", "NULL"),),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
     "principal in the scope": (
@@ -103,6 +115,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 }
 
 EXPECTED_IN = {
+    **{name: "tests/integration/test_new_sessions.py" for name in PROTECTIONS if name.startswith("plain: ")},
+    "plain: standby": "tests/integration/test_replication.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",

@@ -30,7 +30,7 @@ def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
     )
 
 
-def execute_with_begin(cursor: Any, statement: str, arguments: tuple[Any, ...] | None) -> None:
+def execute_with_begin(cursor: Any, statement: str, arguments: Any) -> None:
     """Send BEGIN with a statement, whose result is the next one. The driver must not send its own."""
     driver: Any = cursor.connection
     driver._autocommit = True

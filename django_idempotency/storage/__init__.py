@@ -36,9 +36,9 @@ def store_for(alias: str) -> Store:
 def _store_class(vendor: str) -> Callable[[str], Store] | None:
     # Imported here, because each needs the driver of its database.
     if vendor == "postgresql":
-        from .postgres import PostgresStore
+        from .new_sessions import NewSessionStore
 
-        return PostgresStore
+        return NewSessionStore
     if vendor == "mysql":
         from .mariadb import MariaDBStore
 

@@ -62,7 +62,7 @@ class Store(Protocol):
         """Try to claim the key.
 
         :param watch_transaction: call ``watch_transaction`` with the claim's silence in the same round trip.
-        :param first: SQL that is sent before the claim in the same message, such as a savepoint; ``then``, after it.
+        :param first: a SAVEPOINT statement that is sent before the claim in the same message; ``then``, after it.
         """
         ...
 

@@ -2,7 +2,7 @@
 
 A claim needs several queries. They are in a function on the server, so that they take one round trip and their plans
 are kept for the session, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file is not
-edited: the next version of the function is a new file.
+edited: the next version of the function is a new file. ``new_sessions`` does without them where that is faster.
 """
 
 from __future__ import annotations
@@ -31,11 +31,10 @@ from ..core.states import (
     Verdict,
 )
 from ..internals.django.db import count_savepoints, takes_several, wrappers_of
-from ..internals.psycopg import awaits_begin, execute_with_begin
 from .base import NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .errors import JUST_MOVING, sqlstate, transient_cause
-from .round_trips import execute_second, may_send_commit, stopped_before_commit
+from .round_trips import Arguments, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
@@ -87,7 +86,7 @@ _RELEASE_SEEN = (
 )
 
 # The savepoint before the seal: a seal that fails never reaches COMMIT.
-_BEFORE_SEAL = "idempotency_before_seal"
+BEFORE_SEAL = "idempotency_before_seal"
 
 # How often a statement is sent that meets a serialization failure each time.
 _TRIES = 20
@@ -126,6 +125,14 @@ class PostgresStore:
         self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
     ) -> ClaimAnswer:
         silence = (claim.silence or claim.lease) if watch_transaction else None
+        return self._claim(claim, silence, first, then)
+
+    def _claim(
+        self, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool = False
+    ) -> ClaimAnswer:
+        """:param commits: commit the claim, and begin the transaction to which ``silence`` applies."""
+        if commits:
+            silence, then = None, f"COMMIT AND CHAIN; SELECT {_limit_silence(silence)}"
         statement = _claim_statement(
             claim.fingerprint_scheme,
             claim.mode,
@@ -138,7 +145,7 @@ class PostgresStore:
         arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
         answer, body, session, primary = self._row(statement, arguments, first=first, may_begin=then is not None)
         if answer.startswith("{"):
-            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), primary=primary)
+            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), session, primary)
         return ClaimAnswer(Verdict(answer), session=session, primary=primary)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
@@ -163,8 +170,7 @@ class PostgresStore:
         )
 
     def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
-        then = f"COMMIT AND CHAIN; SELECT {_limit_silence(silence)}"
-        answer = self.claim(claim, then=then)
+        answer = self._claim(claim, silence, None, None, commits=True)
         if answer.verdict is Verdict.WRONG_ISOLATION:
             _reads_committed[connections[self.alias].connection] = False
         return answer
@@ -182,7 +188,7 @@ class PostgresStore:
         """Set the limit of ``limit_silence_v2``. A query would fix the snapshot before the view has its locks."""
         (shown,) = self._first_row("SHOW idle_in_transaction_session_timeout")
         present = int(shown.rstrip(string.ascii_letters)) * _MILLISECONDS[shown.lstrip(string.digits)]
-        limit = min(_milliseconds(seconds), present or _LONGEST_TIMEOUT)
+        limit = min(milliseconds(seconds), present or _LONGEST_TIMEOUT)
         with connections[self.alias].cursor() as cursor:
             cursor.execute(f"SET LOCAL idle_in_transaction_session_timeout = {limit}")
 
@@ -230,15 +236,21 @@ class PostgresStore:
             return False
         try:
             with connection.cursor() as cursor:
-                cursor.execute(_seal_and_commit_statement(retention, lease), _seal_arguments(id, owner_token, response))
+                self._send_seal_and_commit(cursor, _seal_arguments(id, owner_token, response), retention, lease)
         except Exception as error:  # noqa: BLE001 - raised again
             # After a transient error, the whole request must be repeated. Another seal would only wait for it again.
-            if not stopped_before_commit(connection, _BEFORE_SEAL) or transient_cause(error):
+            if not stopped_before_commit(connection, BEFORE_SEAL) or self._must_repeat(connection, error):
                 raise without_arguments(error) from error.__cause__
             return False
         except BaseException as error:  # noqa: BLE001 - a time limit, such as that of gunicorn or gevent
             raise without_arguments(error) from None
         return True
+
+    def _send_seal_and_commit(self, cursor: Any, arguments: tuple[Any, ...], retention: float, lease: float) -> None:
+        cursor.execute(_seal_and_commit_statement(retention, lease), arguments)
+
+    def _must_repeat(self, connection: Any, error: Exception) -> bool:  # noqa: ARG002
+        return transient_cause(error) is not None
 
     def release(self, id: UUID, owner_token: UUID) -> bool:
         return self._changed(_RELEASE, (id, owner_token)) == 1
@@ -350,23 +362,10 @@ class PostgresStore:
         row = self._row(statement, arguments)
         return None if row is None else row[0]
 
-    def _row(
-        self, statement: str, arguments: tuple[Any, ...] | None, *, first: str | None = None, may_begin: bool = False
-    ) -> Any:
-        """Return the only row of a statement.
-
-        :param first: another statement to send before it.
-        :param may_begin: BEGIN may be sent with the statement, if it has not been sent before.
-        """
-        connection = connections[self.alias]
-        with connection.cursor() as cursor:
-            # Ask now: to open the cursor may have sent a statement, such as the SET search_path of django-tenants.
-            if may_begin and awaits_begin(connection):
-                execute_with_begin(cursor, statement, arguments)
-            elif first:
-                execute_second(cursor, first, statement, arguments)
-            else:
-                cursor.execute(statement, arguments)
+    def _row(self, statement: str, arguments: Arguments, *, first: str | None = None, may_begin: bool = False) -> Any:
+        """Return the only row of a statement."""
+        with connections[self.alias].cursor() as cursor:
+            execute_after(cursor, statement, arguments, first=first, may_begin=may_begin)
             return cursor.fetchone()
 
 
@@ -385,7 +384,7 @@ def _claim_statement(
     silence: float | None,
     then: str | None,
 ) -> str:
-    terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {_milliseconds(max_wait)}, '{retention:f} s'"
+    terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {milliseconds(max_wait)}, '{retention:f} s'"
     session = "pg_backend_pid()" if silence is None else _limit_silence(silence)
     claim = f"SELECT answer, body, {session}, {PRIMARY} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
     return f"{claim}; {then}" if then else claim
@@ -393,10 +392,10 @@ def _claim_statement(
 
 @lru_cache
 def _limit_silence(seconds: float) -> str:
-    return f"idempotency_limit_silence_v2('{_milliseconds(seconds)}')"
+    return f"idempotency_limit_silence_v2('{milliseconds(seconds)}')"
 
 
-def _milliseconds(seconds: float) -> int:
+def milliseconds(seconds: float) -> int:
     """Return a time-out within the range of PostgreSQL's settings, where 0 would mean for ever."""
     return min(max(math.ceil(seconds * 1000), 1), _LONGEST_TIMEOUT)
 
@@ -415,7 +414,7 @@ def _seal_statement(retention: float, durable: bool, lease: float, least_steps: 
 @lru_cache
 def _seal_and_commit_statement(retention: float, lease: float) -> str:
     seal = _seal_statement(retention, True, lease, 0, "true")
-    return f"SAVEPOINT {_BEFORE_SEAL}; {seal}; COMMIT"
+    return f"SAVEPOINT {BEFORE_SEAL}; {seal}; COMMIT"
 
 
 def _executed(cursor: Any, statement: str, arguments: tuple[Any, ...]) -> bool:

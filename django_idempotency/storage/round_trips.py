@@ -17,7 +17,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django.db import takes_several
 from ..internals.django.db_savepoints import NestedSavepoint, Savepoint, SentSavepoint
-from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, is_in_own_block
+from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, awaits_begin, execute_with_begin, is_in_own_block
+
+Arguments = tuple[Any, ...] | dict[str, Any] | None
 
 
 def savepoint_on(connection: BaseDatabaseWrapper) -> Savepoint:
@@ -25,10 +27,20 @@ def savepoint_on(connection: BaseDatabaseWrapper) -> Savepoint:
     return SentSavepoint(connection) if takes_several(connection) else NestedSavepoint(connection)
 
 
-def execute_second(cursor: Any, first: str, statement: str, arguments: tuple[Any, ...] | None) -> None:
-    """Send two statements. The next result is that of the second one."""
-    cursor.execute(f"{first}; {statement}", arguments)
-    cursor.nextset()
+def execute_after(cursor: Any, statement: str, arguments: Arguments, *, first: str | None, may_begin: bool) -> None:
+    """Send a statement together with what must come before it. The next result is that of the statement.
+
+    :param first: another statement to send before it.
+    :param may_begin: BEGIN may be sent with the statement, if it has not been sent before.
+    """
+    # Ask now: to open the cursor may have sent a statement, such as the SET search_path of django-tenants.
+    if may_begin and awaits_begin(cursor.db):
+        execute_with_begin(cursor, statement, arguments)
+    elif first:
+        cursor.execute(f"{first}; {statement}", arguments)
+        cursor.nextset()
+    else:
+        cursor.execute(statement, arguments)
 
 
 def may_send_commit(connection: BaseDatabaseWrapper) -> bool:

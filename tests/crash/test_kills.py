@@ -5,7 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from django.db import connection
 
+from django_idempotency.failpoints import POINTS
+from tests.support import claim_paths
 from tests.support.calls import call
 from tests.support.leases import let_leases_lapse, states
 from tests.support.modes import LEASED, TRANSACTIONAL
@@ -18,14 +21,28 @@ LEASE_SECONDS = 20
 pytestmark = pytest.mark.full
 
 
-@pytest.fixture(scope="module")
-def killing(tmp_path_factory):
-    return Failpoints(tmp_path_factory.mktemp("kills"), "kill")
+@pytest.fixture(scope="module", params=claim_paths.PATHS)
+def path(request):
+    if request.param == "plain" and connection.vendor != "postgresql":
+        pytest.skip("this is about PostgreSQL")
+    return request.param
 
 
 @pytest.fixture(scope="module")
-def api(django_db_setup, killing):
+def points(path):
+    """A plain seal always travels with its COMMIT. With a failpoint between them, the function would seal."""
+    return [point for point in POINTS if (path, point) != ("plain", "after_seal")]
+
+
+@pytest.fixture(scope="module")
+def killing(tmp_path_factory, points):
+    return Failpoints(tmp_path_factory.mktemp("kills"), "kill", points)
+
+
+@pytest.fixture(scope="module")
+def api(django_db_setup, killing, path):
     environment = {
+        claim_paths.VARIABLE: path,
         "IDEMPOTENCY_FAILPOINTS": killing.specification,
         "IDEMPOTENCY_LEASE": str(LEASE_SECONDS),
         "IDEMPOTENCY_MAX_WAIT": "20",
@@ -48,10 +65,12 @@ def die(api, killing, payer):
 
 
 @pytest.mark.parametrize("mode", TRANSACTIONAL, ids=lambda mode: mode.value)
-def test_every_attempt_is_killed_at_the_next_point_and_there_is_one_effect(api, die, payer, mode):
+def test_every_attempt_is_killed_at_the_next_point_and_there_is_one_effect(api, die, payer, mode, points):
     """Nothing adds up over the attempts but their number."""
     request = payer.charge(mode)
     for point in ("before_claim", "after_claim", "after_effect", "before_seal", "after_seal"):
+        if point not in points:
+            continue
         die(request, point)
         assert effects(request) == 0, point
         if mode is LEASED and point != "before_claim":

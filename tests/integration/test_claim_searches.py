@@ -10,6 +10,7 @@ from django.db import connections
 from django_idempotency.core.states import RecordedResponse, Sealing, Verdict
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions
+from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.partitions import DAY, expire_in, make_past, today
@@ -101,6 +102,7 @@ def test_an_expired_record_in_an_old_partition_gives_way_to_the_new_one(lab, riv
 
 
 @wide
+@claim_paths.on("functions")
 def test_a_replay_opens_no_index_of_partitions_beyond_the_retention(lab, owner, rival):
     claim = owner.sealed(new_claim())
     with rival.atomic():

@@ -20,6 +20,7 @@ from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import State
+from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.waiting import eventually
@@ -175,6 +176,7 @@ def test_a_renewal_never_costs_its_own_owner_the_seal(lab, request_on, caplog, l
     # Without the transaction's isolation in Django's options, the claim says first that it needs another one.
     [("read committed", "server", 1), ("repeatable read", "server", 2), ("serializable", "options", 1)],
 )
+@claim_paths.on("functions")
 def test_a_session_is_asked_once_whether_a_claim_may_begin_the_next_transaction(lab, request_on, level, where, claims):
     alias = strict_session(lab, level, where)
     request_on(alias, key="first").finish(HandlerResult(201, lambda: CREATED))

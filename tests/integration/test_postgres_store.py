@@ -17,6 +17,7 @@ from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import create_partitions, read_intervals
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.errors import sqlstate
+from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import BEGUN, CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import doctor
@@ -102,6 +103,7 @@ def test_a_duplicate_that_waited_for_a_claim_that_was_committed_goes_round_and_f
 
 
 @pytest.mark.full
+@claim_paths.on("functions")
 def test_an_owner_that_ends_between_the_insert_and_the_next_look_is_never_an_empty_answer(lab, crowd):
     after_conflict = "latest := 'infinity';"
     doctor(lab, "claim_v2", after_conflict, f"{after_conflict} PERFORM pg_advisory_xact_lock_shared(7);")
@@ -733,6 +735,7 @@ def scans(lab, alias):
 
 
 @pytest.mark.full
+@claim_paths.on("functions")
 def test_a_partition_that_was_vacuumed_while_empty_is_still_read_by_its_index(lab):
     lab.do("VACUUM ANALYZE idempotency_key_in_flight")
     keys = Keys(lab.session())

@@ -166,7 +166,8 @@ class Breaks(logging.Handler):
     """A log handler that writes to the database, and fails, wherever something about a seal is logged."""
 
     def emit(self, record):
-        if connection.in_atomic_block and "seal" in record.getMessage():
+        message = record.getMessage()
+        if connection.in_atomic_block and "seal" in message and "idempotency_claim" not in message:
             marks_for_rollback()
 
 

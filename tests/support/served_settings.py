@@ -4,6 +4,7 @@ from datetime import timedelta
 
 from example_project.settings import *  # noqa: F403
 from example_project.settings import IDEMPOTENCY, env
+from tests.support import claim_paths
 
 IDEMPOTENCY = IDEMPOTENCY | {
     # A server writes its last counts when it ends, among the rows of the next test.
@@ -12,3 +13,5 @@ IDEMPOTENCY = IDEMPOTENCY | {
     "STALE_AFTER": timedelta(seconds=env.float("IDEMPOTENCY_STALE_AFTER", default=20)),
 }
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="tests.support.charges_urls")
+
+claim_paths.taking(claim_paths.path_of_run(default="automatic")).start()

@@ -21,6 +21,13 @@ _WORD = re.compile(
     r"|idempotency_(\w+?)(?:_v\d+)?\(|DELETE FROM idempotency_key_in_flight|(?:INSERT INTO|FROM) \"(\w+)\""
 )
 
+# Plain statements get the words of the functions that they stand in for.
+_PLAIN = {
+    r"SAVEPOINT idempotency_before_claim;.*COMMIT.*tcp_user": "idempotency_claim( COMMIT idempotency_limit_silence(",
+    r"SAVEPOINT idempotency_before_claim;.*tcp_user": "idempotency_limit_silence( idempotency_claim(",
+    r"state = 'sealed', lease_expires_at = NULL": "idempotency_seal(",
+}
+
 
 class Wire:
     """Between ``with`` and its end, the round trips of a connection to PostgreSQL.
@@ -56,6 +63,11 @@ class Wire:
         self._file.close()
 
     @property
+    def functions(self) -> list[str]:
+        """Those of claim and seal that were really called."""
+        return re.findall(r"idempotency_(claim|seal)_v\d+\(", self._log)
+
+    @property
     def round_trips(self) -> list[list[str]]:
         trips: list[list[str]] = []
         words: list[str] = []
@@ -70,6 +82,8 @@ class Wire:
 
 
 def _words(sent: str) -> list[str]:
+    for statements, calls in _PLAIN.items():
+        sent = re.sub(statements, calls, sent, flags=re.DOTALL)
     found = [
         function or table or match for match, function, table in ((m[0], m[1], m[2]) for m in _WORD.finditer(sent))
     ]

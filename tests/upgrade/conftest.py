@@ -105,6 +105,7 @@ def _fill(code, database, folder, functions):
         for key, answer in answers.items():
             assert answer["status"] == (402 if "refusal" in key else 201), old.log.read_text()
         return SimpleNamespace(
+            database=database,
             answers=answers,
             effects={key: old.ask("effects_of", key=key) for key in answers},
             results={name: old.ask("call", function=name, intent=name, amount=1) for name in functions},

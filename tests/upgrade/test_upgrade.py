@@ -6,6 +6,7 @@ All in one file, so that the databases are filled once.
 import json
 import re
 from ast import literal_eval
+from itertools import permutations, product
 
 import pytest
 from django.db import connection
@@ -178,6 +179,32 @@ def test_old_and_new_workers_that_race_for_a_key_run_it_once(pair, policy):
         assert (won["status"], won["replayed"]) == (201, False)
         assert lost == replay_of(won) or lost["status"] == 409
         assert runs(workers[0], case["key"]) == 1
+
+
+@on_postgresql
+def test_workers_on_both_paths_and_of_format_3_that_race_for_a_key_run_it_once(from_format_3, folder):
+    with running(ROOT, from_format_3.database, folder) as third:
+        racers = [
+            (from_format_3.old, "post", {}),
+            (from_format_3.new, "post_on", {"claim_path": "functions"}),
+            (third, "post_on", {"claim_path": "plain"}),
+        ]
+        races = product(("default", "leased"), ("run", "", ""), permutations(racers))
+        for number, (policy, pause_in, order) in enumerate(races):
+            case = cases.request(f"three-racers-{number}", f"/drf/{policy}/")
+            (first, command, how), *others = order
+            first.send(command, pause_in=pause_in, **how, **case)
+            if pause_in:  # So each of them owns the key at some time, however slow it is.
+                assert first.receive() == "paused"
+            for worker, command, how in others:
+                worker.send(command, **how, **case)
+            if pause_in:
+                first.send("go on")
+            won, *lost = sorted((each[0].receive() for each in order), key=lambda it: (it["status"], it["replayed"]))
+            assert (won["status"], won["replayed"]) == (201, False)
+            assert all(each == replay_of(won) or each["status"] == 409 for each in lost)
+            assert runs(first, case["key"]) == 1
+            assert case["key"] not in first.ask("in_flight")
 
 
 def test_an_unmigrated_format_1_database_gets_503_and_runs_nothing(release, folder):

@@ -66,6 +66,12 @@ def post(key, path, body, content_type, pause_in=""):
     }
 
 
+def post_on(claim_path, **request):
+    """Only for today's code."""
+    with import_module("tests.support.claim_paths").taking(claim_path):
+        return post(**request)
+
+
 def post_and_die(step, **request):
     """Serve in a fork that is killed in the step, and return its exit code. Ask before a request starts threads."""
     _client()

@@ -1,0 +1,261 @@
+"""Claim and seal with plain statements in a new session of PostgreSQL.
+
+A session loads PL/pgSQL and compiles each function when it first calls it. With ``CONN_MAX_AGE=0``, each request would
+pay for that. The statements here follow ``claim_v2.sql`` and ``seal_v1.sql``, but only for a key that is free or
+sealed. In any other case they change nothing, and the functions decide.
+
+A new session also pays for the first use of each cast and operator. That is why numbers are quoted, and why ``state``
+is compared as text.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from datetime import datetime, timedelta, timezone
+from functools import lru_cache
+from time import monotonic
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db import Error as DatabaseFailure, connections
+
+from ..core.states import ClaimAnswer, ClaimRow, Record, State, Verdict
+from ..internals.django import db
+from ..internals.psycopg import IN_ERROR, status_of
+from .base import COLUMNS, record_from
+from .errors import JUST_MOVING, is_cut_short, is_in_broken_transaction, sqlstate
+from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
+from .round_trips import execute_after
+from .standbys import PRIMARY, primaries
+
+PLAIN_CLAIMS = 5
+"""A session that claims more keys, such as that of a command, is likely to last. The functions are faster there."""
+
+_SAVEPOINT = "idempotency_before_claim"
+_DEADLOCK = "40P01"
+
+# A database that lacks the functions has another format, in which these statements could miss a record.
+# Settings with the name of this package stand in for variables, and end with the transaction.
+_PREPARE = f"""
+SELECT pg_backend_pid(), {PRIMARY}, current_setting('transaction_isolation'), 'idempotency_claim_v2'::regproc IS NULL,
+    set_config('django_idempotency.found', 'no', true),
+    set_config('django_idempotency.lock_timeout', current_setting('lock_timeout'), true),
+    set_config('django_idempotency.constraint_exclusion', current_setting('constraint_exclusion'), true)
+"""
+
+_RESTORE = """
+SELECT set_config('lock_timeout', current_setting('django_idempotency.lock_timeout'), true),
+    set_config('constraint_exclusion', current_setting('django_idempotency.constraint_exclusion'), true)
+"""
+
+_SEALED_COLUMNS = (
+    "state",
+    "scope",
+    "key",
+    "mode",
+    "fingerprint",
+    "fingerprint_scheme",
+    "owner_token",
+    "attempts",
+    "sweeps",
+    "response_status",
+    "response_headers",
+    "response_body",
+)
+
+# The first search only spares retries the INSERT. So its upper bound may come from the clock of this machine, which
+# lets the planner leave out later partitions.
+_SEARCH = f"""
+SELECT set_config('django_idempotency.found', 'yes', true), {", ".join(_SEALED_COLUMNS)} FROM idempotency_key
+WHERE id = %(id)s AND (expires_at IS NULL OR expires_at > clock_timestamp() AND expires_at <= %(latest)s)
+"""  # noqa: S608 - nothing of a caller's
+
+_INSERT = """
+INSERT INTO idempotency_key_in_flight (
+    id, state, scope, key, fingerprint, fingerprint_scheme, mode, owner_token, attempts, claimed_at, lease_expires_at,
+    sweeps
+)
+SELECT %(id)s, 'in_flight', %(scope)s, %(key)s, %(fingerprint)s, %(scheme)s, %(mode)s, %(token)s, '1',
+    clock_timestamp(), clock_timestamp() + %(lease)s::interval, '0'
+WHERE current_setting('django_idempotency.found') = 'no' AND current_setting('transaction_isolation') = 'read committed'
+ON CONFLICT (id) DO NOTHING RETURNING true
+"""
+
+# A transaction remembers the partitions that it has seen. This call makes it notice new ones.
+_NOTICE_PARTITIONS = "SELECT pg_partition_root('idempotency_key_sealed') IS NULL"
+
+# This search decides. As a statement of its own, it sees what a rival has sealed while the INSERT waited. It removes
+# the claim at once, because a COMMIT may follow in the same message.
+_SEARCH_AGAIN = """
+WITH sealed AS (SELECT FROM idempotency_key_sealed WHERE id = %(id)s), withdrawn AS (
+    DELETE FROM idempotency_key_in_flight WHERE id = %(id)s AND owner_token = %(token)s AND EXISTS (SELECT FROM sealed)
+)
+SELECT true FROM sealed
+"""
+
+_LIMIT_SILENCE = """
+SELECT CASE WHEN current_setting('{setting}') = '0' OR current_setting('{setting}')::interval > '{limit} ms'
+    THEN set_config('{setting}', '{limit}', true) END,
+    set_config('tcp_keepalives_idle', '15', true), set_config('tcp_keepalives_interval', '5', true),
+    set_config('tcp_keepalives_count', '3', true), set_config('tcp_user_timeout', '30000', true)
+"""
+
+# Plain SQL has no RAISE. If no row is sealed, asking for a setting that cannot exist keeps the COMMIT from running.
+_SEAL_AND_COMMIT = f"""
+SAVEPOINT {BEFORE_SEAL};
+{_NOTICE_PARTITIONS}, 'idempotency_seal_v1'::regproc IS NULL,
+    CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END;
+WITH sealed AS (
+    UPDATE idempotency_key SET
+        state = 'sealed', lease_expires_at = NULL, sealed_at = clock_timestamp(),
+        expires_at = clock_timestamp() + %s::interval,
+        response_status = %s, response_headers = %s, response_body = %s,
+        parameters = NULL, steps = NULL, held_reason = NULL, held_at = NULL, sweep_after = NULL
+    WHERE id = %s AND state::text = 'in_flight' AND owner_token = %s RETURNING true
+)
+SELECT current_setting('not sealed: lost') WHERE NOT EXISTS (SELECT FROM sealed);
+COMMIT
+"""  # noqa: S608 - nothing of a caller's
+
+
+class NewSessionStore(PostgresStore):
+    """The store on PostgreSQL, with plain statements where they are faster than its functions."""
+
+    def __init__(self, alias: str) -> None:
+        super().__init__(alias)
+        # Behind a pooler, a new connection has an old session. The first claim of a process finds out.
+        self._is_direct = False
+        self._has_other_isolation = False
+        self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+
+    def _is_new(self, connection: Any) -> bool:
+        """Return ``True`` if the session has probably not called the functions, and will end soon."""
+        return self._is_direct and 0 < self._claims.get(connection.connection.pgconn, 0) <= PLAIN_CLAIMS
+
+    def _claim(
+        self, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool = False
+    ) -> ClaimAnswer:
+        connection: Any = connections[self.alias]
+        # In autocommit, the claim is that of an operation, whose steps need the functions in any case.
+        if _is_kept(connection) or connection.get_autocommit() or not db.takes_several(connection):
+            return super()._claim(claim, silence, first, then, commits=commits)
+        pgconn = connection.connection.pgconn
+        self._claims[pgconn] = self._claims.get(pgconn, 0) + 1
+        answer = None
+        if self._is_new(connection):
+            began = monotonic()
+            try:
+                answer = _claim_plainly(connection, claim, silence, first, then, commits=commits)
+                first = f"RELEASE {then}" if then else None  # The savepoint of the view must follow the claim.
+            except _RolledBack:
+                first = None
+            if answer is None:
+                # Rounded, because statements are cached by their text.
+                claim = replace(claim, max_wait=claim.max_wait - round(monotonic() - began, 1))
+        if answer is None:
+            self._claims[pgconn] += PLAIN_CLAIMS
+            answer = super()._claim(claim, silence, first, then, commits=commits)
+        self._has_other_isolation |= answer.verdict is Verdict.WRONG_ISOLATION
+        # A pooler gives its clients process ids of its own.
+        self._is_direct = answer.session == pgconn.backend_pid and not self._has_other_isolation
+        return answer
+
+    def _send_seal_and_commit(self, cursor: Any, arguments: tuple[Any, ...], retention: float, lease: float) -> None:
+        if self._is_new(cursor.db):
+            record_id, owner_token, *response = arguments
+            cursor.execute(_SEAL_AND_COMMIT, (f"{retention:f} s", *response, record_id, owner_token))
+        else:
+            super()._send_seal_and_commit(cursor, arguments, retention, lease)
+
+    def _must_repeat(self, connection: Any, error: Exception) -> bool:
+        # If another owner has just sealed the row, the function will answer that the claim is lost.
+        has_moved = sqlstate(error) == JUST_MOVING and self._is_new(connection)
+        return not has_moved and super()._must_repeat(connection, error)
+
+
+class _RolledBack(Exception):
+    """The statements have failed, and the transaction is as it was before them."""
+
+
+def _is_kept(connection: Any) -> bool:
+    """Return ``True`` if Django uses the connection for more than one request, ``False`` otherwise."""
+    return bool(connection.settings_dict["CONN_MAX_AGE"] != 0 or connection.settings_dict["OPTIONS"].get("pool"))
+
+
+def _claim_plainly(
+    connection: Any, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool
+) -> ClaimAnswer | None:
+    """Return the answer, or ``None`` if all statements have run and the function must decide."""
+    message = _claim_message(claim.max_wait, silence, then, commits=commits)
+    had_errors = db.had_errors(connection)
+    with connection.cursor() as cursor:
+        try:
+            execute_after(cursor, message, _claim_arguments(claim), first=first, may_begin=commits or then is not None)
+        except DatabaseFailure as error:
+            if status_of(connection) != IN_ERROR or is_in_broken_transaction(error) or is_cut_short(error):
+                raise
+            cursor.execute(f"ROLLBACK TO SAVEPOINT {_SAVEPOINT}; RELEASE SAVEPOINT {_SAVEPOINT}")
+            db.set_errors(connection, had_errors)
+            if sqlstate(error) == _DEADLOCK:
+                # If this claim waited again, the server could end the transaction of the owner instead.
+                return ClaimAnswer(Verdict.WAITED, primary=primaries.get(connection))
+            # The function tells a rival from a locked table, and can replay on a server that is read-only.
+            raise _RolledBack from None
+        prepared, found, inserted, _, sealed = (_next_row(cursor) for _ in range(5))
+    session, primary, isolation, *_ = prepared
+    if inserted and not sealed:
+        return ClaimAnswer(Verdict.CLAIMED, session=session, primary=primary)
+    if found and isolation == "read committed" and (record := _read_sealed(claim, found[1:])):
+        return ClaimAnswer(Verdict.FOUND, record, session, primary)
+    return None
+
+
+@lru_cache
+def _claim_message(max_wait: float, silence: float | None, then: str | None, *, commits: bool) -> str:
+    statements = [
+        f"SAVEPOINT {_SAVEPOINT}",
+        _PREPARE,
+        f"SET LOCAL lock_timeout = {milliseconds(max_wait)}",
+        "SET LOCAL constraint_exclusion = off",  # The planner would read the CHECK of each partition in vain.
+        _SEARCH,
+        _INSERT,
+        _NOTICE_PARTITIONS,
+        _SEARCH_AGAIN,
+    ]
+    statements += ["COMMIT AND CHAIN"] if commits else [_RESTORE, f"RELEASE SAVEPOINT {_SAVEPOINT}"]
+    if silence is not None:
+        setting = "idle_in_transaction_session_timeout"
+        statements.append(_LIMIT_SILENCE.format(setting=setting, limit=milliseconds(silence)))
+    return "; ".join([*statements, then] if then else statements)
+
+
+def _claim_arguments(claim: ClaimRow) -> dict[str, Any]:
+    return {
+        "id": claim.id.hex,
+        "scope": claim.scope,
+        "key": claim.key,
+        "fingerprint": claim.fingerprint,
+        "scheme": f"{claim.fingerprint_scheme:d}",
+        "mode": claim.mode.value,
+        "token": claim.owner_token.hex,
+        "lease": f"{claim.lease:f} s",
+        # With a minute more, in case the clock of the database is ahead.
+        "latest": (datetime.now(timezone.utc) + timedelta(seconds=claim.retention, minutes=1)).isoformat(),
+    }
+
+
+def _next_row(cursor: Any) -> Any:
+    """Return the first row of the next query in the message, or ``None`` if it has no row."""
+    while cursor.nextset() and cursor.rownumber is None:
+        pass  # a statement such as SET
+    return cursor.fetchone()
+
+
+def _read_sealed(claim: ClaimRow, values: tuple[Any, ...]) -> Record | None:
+    columns: dict[str, Any] = dict.fromkeys(COLUMNS) | dict(zip(_SEALED_COLUMNS, values, strict=True))
+    if columns["state"] != State.SEALED.value:
+        return None
+    headers = json.loads(columns["response_headers"] or "null")  # Django's connections return jsonb as text.
+    # Lease and age matter only for a claim in flight.
+    return record_from(columns | {"id": claim.id, "response_headers": headers}, lease_left=None, age=0.0)
