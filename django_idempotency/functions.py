@@ -43,8 +43,8 @@ from .internals.django.db import within_test_case
 from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
-from .storage.connecting import drop_lost_sessions
-from .storage.transactions import require_commit
+from .storage.connecting import drop_lost_connections
+from .storage.transaction_state import require_commit
 
 __all__ = ["once"]
 
@@ -277,7 +277,7 @@ def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[
         if (claim := find_current_claim()) is not None and claim.transactions is transactions:
             claim.abandon()
         db.rewind(connection, nesting)
-        drop_lost_sessions()  # The function or its hooks may use another database than that of its key.
+        drop_lost_connections()  # The function or its hooks may use another database than that of its key.
     if connection.in_atomic_block:
         # A log handler may have broken the transaction of the caller, whose COMMIT would undo everything silently.
         require_commit(connection, is_next=False)

@@ -48,10 +48,10 @@ class Edit:
 
 
 CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
-PLAIN = "storage/new_sessions.py"
+PLAIN = "storage/new_connections.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
-    "signature": (Edit("http/companions/verification.py", "if not is_valid:", "if False:"),),
+    "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",
@@ -115,7 +115,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 }
 
 EXPECTED_IN = {
-    **{name: "tests/integration/test_new_sessions.py" for name in PROTECTIONS if name.startswith("plain: ")},
+    **{name: "tests/integration/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "plain: standby": "tests/integration/test_replication.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/test_store.py",

@@ -21,7 +21,7 @@ from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import describe_caller, describe_request, format_duration
 from ..storage.connecting import closed_again
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
 from .story import tell_decisions
 

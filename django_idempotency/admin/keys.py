@@ -29,7 +29,7 @@ from ..recovery import display
 from ..recovery.display import ON_SCREEN
 from ..storage.ages import claim_conditions, with_ages
 from ..storage.errors import error_class
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS

@@ -12,7 +12,7 @@ from ..recovery.display import format_duration
 from ..storage.ages import span
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .base import KeyPages, database_of
 
 _AT_ONCE = 100

@@ -21,7 +21,7 @@ from ..storage.errors import error_class, sqlstate
 from ..storage.layouts import is_flat
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .health import health, is_migrating, is_testing
 from .ids import found
 from .layouts import other_layout, separate_commits

@@ -18,7 +18,7 @@ from ..recovery.sweeping import load_operations
 from ..retention.chunks import latest
 from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .ids import found
 from .inspection.plain import views_in_use
 from .terms import drf_inspection, protections_of

@@ -32,10 +32,10 @@ from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
 from ..storage.round_trips import savepoint_on
 from ..storage.standbys import require_replicated
-from ..storage.transactions import has_lost_session, is_begun, require_commit
+from ..storage.transaction_state import has_lost_connection, is_begun, require_commit
 from .blocks import Block
 from .claim import Claim, HandlerResult, SilenceLimit, is_rolled_back
-from .hooks import has_new_hooks, run_dropped_hooks
+from .on_commit import has_new_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 
@@ -92,7 +92,7 @@ class TransactionalClaim(Claim):
                 logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
         # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
         if self.block.connection.connection is not driver and not self._has_closed_connection:
-            self.has_lost_session = True
+            self.has_lost_connection = True
 
     def _note_errors(self) -> None:
         """Note what tells whether another attempt can succeed, before a rollback makes Django forget it."""
@@ -100,7 +100,7 @@ class TransactionalClaim(Claim):
             self._has_closed_connection |= db.was_closed(block.connection)
             if db.had_errors(block.connection):
                 self._had_errors = True
-                self.has_lost_session |= has_lost_session(block.connection)
+                self.has_lost_connection |= has_lost_connection(block.connection)
 
     def before_rendering(self) -> None:
         broken = self.transactions.find_broken()
@@ -189,7 +189,7 @@ class TransactionalClaim(Claim):
     def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response to seal, or None if the rules release the key."""
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        has_failed = result.status >= 400 or result.exception is not None or self._marked or self.has_lost_session
+        has_failed = result.status >= 400 or result.exception is not None or self._marked or self.has_lost_connection
         if (has_failed or decision is Decision.RELEASE) and not self._settle_failure(result, decision):
             return None
         response = result.record()
@@ -201,7 +201,7 @@ class TransactionalClaim(Claim):
     def _settle_failure(self, result: HandlerResult, decision: Decision) -> bool:
         """Return ``False`` to release the key. Otherwise, undo the writes that cannot commit with the seal."""
         self._note_errors()
-        self.require_session()  # A project may turn any error into a 400, which clients do not retry.
+        self.require_connection()  # A project may turn any error into a 400, which clients do not retry.
         broken = self.transactions.find_broken()  # perhaps by the rendering
         if result.status < 400 and result.exception is None and (broken or self._was_broken):
             self._refuse(min(broken, default=self.store.alias))
@@ -227,7 +227,7 @@ class TransactionalClaim(Claim):
     def _require_intact(self, result: HandlerResult) -> None:
         """Check that each transaction is the one that was opened, and can commit what the response tells the client."""
         for alias, block in self.transactions.blocks.items():
-            is_lost = db.had_errors(block.connection) and has_lost_session(block.connection)
+            is_lost = db.had_errors(block.connection) and has_lost_connection(block.connection)
             # After an exception, the response tells of no writes, and the REST framework marks other databases.
             if is_lost or block.find_fault() or (result.exception is None and cannot_commit(block.connection)):
                 self._refuse(alias)
@@ -235,7 +235,7 @@ class TransactionalClaim(Claim):
     def _refuse(self, alias: str) -> NoReturn:
         """Raise ``TransactionConflict`` if a session has ended, since a retry can succeed, or ``BrokenTransaction``."""
         self._note_errors()
-        self.require_session()
+        self.require_connection()
         block = self.transactions.blocks.get(alias)
         cause = (block and block.find_fault()) or _CAUGHT_ERROR
         error = BrokenTransaction(f"The transaction on {alias!r} is not committed: {cause}.")

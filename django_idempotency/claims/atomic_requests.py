@@ -16,16 +16,16 @@ from ..conf import current
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
 from ..storage.connecting import drop_if_read_only
-from ..storage.transactions import (
+from ..storage.transaction_state import (
     check_constraints,
     close_if_left_open,
     is_begun,
     is_used,
     mark_beginning,
-    require_whole,
+    require_same_transaction,
 )
 from .blocks import Block, explain_autocommit, refuse_outer_block
-from .hooks import let_hooks_wait
+from .on_commit import let_hooks_wait
 from .transactions import RequestTransactions
 
 
@@ -48,7 +48,7 @@ class AtomicRequests(RequestTransactions):
         atomic = self._of_django.get(connection.alias)
         if atomic is None or connection.alias in self.blocks:
             return super().open_block(connection)
-        if not self.are_left(connection):
+        if not self.only_request_atomic_is_open(connection):
             refuse_outer_block(connection)
             atomic.__enter__()
         elif not db.began_in_autocommit(connection):
@@ -66,12 +66,12 @@ class AtomicRequests(RequestTransactions):
             connection = each.connection
             mark_beginning(connection)
             if alias in self._of_django and connection.features.uses_savepoints and is_used(connection):
-                each.front = SentSavepoint(connection)
-                if each is block and is_begun(connection) and db.takes_several(connection):
-                    statement = each.front.statement
+                each.pre_claim_savepoint = SentSavepoint(connection)
+                if each is block and is_begun(connection) and db.supports_multiple_statements(connection):
+                    statement = each.pre_claim_savepoint.statement
                 else:
-                    each.front.send()
-                each.move(each.front.enter)
+                    each.pre_claim_savepoint.send()
+                each.move(each.pre_claim_savepoint.enter)
         return statement
 
     def begin_others_again(self, alias: str) -> None:
@@ -95,18 +95,18 @@ class AtomicRequests(RequestTransactions):
             for block in self.blocks.values():
                 block.release_savepoints()  # MariaDB can be asked only then whether it has rolled back anything.
                 if not db.cannot_commit(block.connection):
-                    require_whole(block.connection)
+                    require_same_transaction(block.connection)
             for connection in earlier:
                 let_hooks_wait(connection, connections[last])
         super().commit(last)
 
-    def are_left(self, connection: BaseDatabaseWrapper) -> bool:
+    def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:
         alias = connection.alias
         return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._of_django.get(alias)]
 
     def undo_request(self, *aliases: str) -> None:
         for alias in aliases or self._of_django:
-            if self.are_left(connections[alias]):
+            if self.only_request_atomic_is_open(connections[alias]):
                 self.blocks[alias] = Block(connections[alias], self._of_django[alias])
         self.roll_back()
         for alias in self._of_django.keys() & current().DATABASES:

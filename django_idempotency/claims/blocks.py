@@ -17,7 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import BrokenTransaction
 from ..internals.django import db
 from ..internals.django.db_savepoints import Savepoint, SentSavepoint
-from ..storage.transactions import (
+from ..storage.transaction_state import (
     close_if_left_open,
     is_busy,
     release_savepoint,
@@ -33,7 +33,7 @@ class Block:
     savepoint: Savepoint | None = None
     """The savepoint after the claim, if the claim is in this transaction."""
 
-    front: SentSavepoint | None = None
+    pre_claim_savepoint: SentSavepoint | None = None
     """The savepoint after what the project has done before the claim. ``roll_back`` leaves that to Django."""
 
     fault: str | None = None
@@ -72,7 +72,7 @@ class Block:
         """:raises BrokenTransaction: MariaDB has rolled back the transaction, or a wrapper of the seal misused it."""
         if fault := self.find_fault():
             raise BrokenTransaction(fault)
-        for each in (self.savepoint, self.front):
+        for each in (self.savepoint, self.pre_claim_savepoint):
             if each is not None:
                 release_savepoint(self.connection, partial(self.move, each.leave))
 
@@ -83,15 +83,15 @@ class Block:
     def roll_back(self) -> None:
         if self.find_fault():
             self._discard()
-        elif not self._return_to_front():
+        elif not self._roll_back_to_pre_claim_savepoint():
             self._exit(db.ROLL_BACK)
 
-    def _return_to_front(self) -> bool:
-        if self.front is None or db.was_closed(self.connection):
+    def _roll_back_to_pre_claim_savepoint(self) -> bool:
+        if self.pre_claim_savepoint is None or db.was_closed(self.connection):
             return False
         try:
             db.rewind(self.connection, self._opened)
-            self.front.undo()
+            self.pre_claim_savepoint.undo()
         except DatabaseFailure:
             return False  # The transaction has ended already.
         return True

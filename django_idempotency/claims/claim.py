@@ -51,7 +51,7 @@ from ..storage.errors import (
     transient_cause,
 )
 from ..storage.resets import Resets
-from ..storage.transactions import is_busy
+from ..storage.transaction_state import is_busy
 from .blocks import Block
 from .transactions import RequestTransactions
 
@@ -120,7 +120,7 @@ class Claim:
     is_over = False
     """Whether its transactions have ended."""
 
-    has_lost_session = False
+    has_lost_connection = False
     """Whether the session has ended while the view ran. The view may send 400 then, which clients do not retry."""
 
     _resets: Resets | None = None
@@ -267,9 +267,9 @@ class Claim:
         self.close_generators(error)
         self._end(partial(self._abandon, error))
 
-    def require_session(self, error: BaseException | None = None) -> None:
+    def require_connection(self, error: BaseException | None = None) -> None:
         """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
-        if self.has_lost_session:
+        if self.has_lost_connection:
             self._refuse_if_overdue(error)
             logger.warning(
                 "%s: the session of the database has ended, and the view went on.", self.row.id, exc_info=error
@@ -318,7 +318,7 @@ class Claim:
             raise TransactionConflict from error
         # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
         if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):
-            self.require_session(error)
+            self.require_connection(error)
 
     def _end(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
         """End the transactions by ``how``, and then report the outcomes of the request.
@@ -417,7 +417,9 @@ class Claim:
         :raises OutcomeUnknown: the database does not answer.
         """
         connection = connections[self.store.alias]
-        if connection.in_atomic_block and not (within_test_case(connection) or self.transactions.are_left(connection)):
+        if connection.in_atomic_block and not (
+            within_test_case(connection) or self.transactions.only_request_atomic_is_open(connection)
+        ):
             # An interruption left this transaction open. It would show a seal that is not committed.
             raise OutcomeUnknown from error
         try:

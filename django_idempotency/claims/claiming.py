@@ -35,11 +35,11 @@ from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
-from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_sessions
+from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_connections
 from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
-from ..storage.transactions import is_used
+from ..storage.transaction_state import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
 from .leased import LeasedClaim
@@ -275,7 +275,7 @@ def outage_reported() -> Iterator[None]:
 def refuse_outage(error: DatabaseFailure) -> None:
     """:raises StoreUnavailable: ``error`` says that the database is down."""
     if is_out_of_reach(error):
-        drop_lost_sessions()
+        drop_lost_connections()
         raise report_outage(error) from error
 
 

@@ -15,7 +15,7 @@ from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
 from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
-from ..storage.transactions import has_lost_session
+from ..storage.transaction_state import has_lost_connection
 from . import renewal
 from .atomic import TransactionalClaim
 from .blocks import refuse_outer_block
@@ -38,14 +38,14 @@ class CommittedClaim(Claim):
 
     def _end_transactions(self) -> None:
         if self.transactions.find_broken():
-            self._refuse_broken_front()
+            self._refuse_broken_outer_transaction()
         self.transactions.commit()
         refuse_outer_block(self.connection)
 
-    def _refuse_broken_front(self) -> NoReturn:
+    def _refuse_broken_outer_transaction(self) -> NoReturn:
         """Fail the request: writes in front of the view, such as the use of a one-time code, cannot commit."""
         used = [block.connection for block in self.transactions.blocks.values()]
-        if any(db.was_closed(each) or has_lost_session(each) for each in used):
+        if any(db.was_closed(each) or has_lost_connection(each) for each in used):
             raise StoreUnavailable("the connection was lost")
         logger.error(
             "%s: the transaction in front of the view can only roll back. If code there has caught a database error, "

@@ -36,7 +36,13 @@ from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import is_out_of_reach, may_follow_silence
 from ..storage.standbys import require_replicated
-from ..storage.transactions import commits_by_hand, has_lost_session, mark_beginning, not_left_open, require_commit
+from ..storage.transaction_state import (
+    commits_by_hand,
+    has_lost_connection,
+    mark_beginning,
+    not_left_open,
+    require_commit,
+)
 from .blocks import Block
 from .claim import HandlerResult, is_rolled_back
 from .hold_reasons import (
@@ -49,8 +55,8 @@ from .hold_reasons import (
     UnfinishedOperation,
     describe,
 )
-from .hooks import isolate_hooks, run_dropped_hooks
 from .leased import CommittedClaim
+from .on_commit import isolate_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 
@@ -149,7 +155,7 @@ class PhasedClaim(CommittedClaim):
         try:
             return self.store.now()
         except Exception as error:
-            self.has_lost_session |= is_out_of_reach(error)
+            self.has_lost_connection |= is_out_of_reach(error)
             raise
 
     # The transaction of a phase.
@@ -230,7 +236,7 @@ class PhasedClaim(CommittedClaim):
             if not isinstance(error, Exception):
                 raise
             if not self._has_committed(error, is_recorded):
-                self.has_lost_session |= driver not in (None, connection.connection) and not has_closed_it
+                self.has_lost_connection |= driver not in (None, connection.connection) and not has_closed_it
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
@@ -366,7 +372,7 @@ class PhasedClaim(CommittedClaim):
         # If the operation has sealed its response, this does nothing.
         self._abandon(result.exception)
         if self.sealed is None:
-            self.require_session()
+            self.require_connection()
         else:
             require_replicated(self.connection)
         decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
@@ -398,9 +404,9 @@ class PhasedClaim(CommittedClaim):
 
     def _release_or_hold(self, error: BaseException | None) -> None:
         connection = connections[self.store.alias]
-        self.has_lost_session |= db.had_errors(connection) and has_lost_session(connection)
+        self.has_lost_connection |= db.had_errors(connection) and has_lost_connection(connection)
         # At the end of an atomic() block, Django replaces a lost connection, and forgets its errors.
-        self.has_lost_session |= getattr(self._driver, "broken", False)
+        self.has_lost_connection |= getattr(self._driver, "broken", False)
         hit_failpoint("before_release")
         record = self._try_release(error or UnfinishedOperation())
         hit_failpoint("after_release")

@@ -20,7 +20,7 @@ from ..conf import current
 from ..core.processes import per_process
 from ..storage import store_for
 from ..storage.connecting import background_connection, background_round
-from ..storage.errors import JUST_MOVING, sqlstate
+from ..storage.errors import SERIALIZATION_FAILURE, sqlstate
 
 logger = logging.getLogger("django_idempotency")
 
@@ -180,7 +180,7 @@ def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
         return store_for(connection.alias).renew(connection, leases)
     except DatabaseFailure as error:
         # One of the claims was sealed at this moment. The others still need their renewal.
-        if sqlstate(error) != JUST_MOVING:
+        if sqlstate(error) != SERIALIZATION_FAILURE:
             raise
         if len(renewals) == 1:
             # If the server's default is a stricter isolation level, it may be another conflict. The next round knows.

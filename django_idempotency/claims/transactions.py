@@ -14,12 +14,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from ..storage.errors import may_pass
-from ..storage.transactions import (
+from ..storage.transaction_state import (
     mark_beginning,
     require_commit,
 )
 from .blocks import Block, refuse_outer_block
-from .hooks import isolate_hooks
+from .on_commit import isolate_hooks
 
 logger = logging.getLogger("django_idempotency")
 
@@ -131,7 +131,7 @@ class RequestTransactions:
     def begin_others_again(self, alias: str) -> None:
         """Roll back the transactions on all other databases than ``alias``, and begin them again."""
 
-    def are_left(self, connection: BaseDatabaseWrapper) -> bool:  # noqa: ARG002
+    def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:  # noqa: ARG002
         """Return ``True`` if only Django's own transaction is open, ``False`` otherwise."""
         return False
 

@@ -31,9 +31,9 @@ from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
 from ..http.bodies import has_broken_off, stop_keeping
 from ..http.layers import dotted_path
+from ..http.lifecycle import FrameworkAdapter
 from ..http.plan import Plan
 from ..http.requests import has_key, read_key, read_method_overrides
-from ..http.way import Door
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_out_of_reach
@@ -62,7 +62,7 @@ _UNSAFE = frozenset(map(str.lower, UNSAFE_METHODS))
 _INCOMPLETE = "The body is incomplete."
 
 
-class Guard(Door):
+class Guard(FrameworkAdapter):
     """Handles the key of one request to ``view``.
 
     :param key_elsewhere: the key may be outside the header. The policy, which may depend on the caller, decides later.
@@ -125,12 +125,12 @@ class Guard(Door):
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         if getattr(self._view.get_idempotency_key, "__func__", None) is Hooks.get_idempotency_key:
-            return read_key(django_request(self.seen), policy.key, self.seen)
-        key = self._view.get_idempotency_key(self.seen, policy)
+            return read_key(django_request(self.view_request), policy.key, self.view_request)
+        key = self._view.get_idempotency_key(self.view_request, policy)
         return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
-        return self._view.get_idempotency_scope(self.seen, policy)
+        return self._view.get_idempotency_scope(self.view_request, policy)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         view = self._view
@@ -140,9 +140,9 @@ class Guard(Door):
             and getattr(view.get_idempotency_scope, "__func__", None) is Hooks.get_idempotency_scope
             and getattr(view.get_idempotency_fingerprint, "__func__", None) is Hooks.get_idempotency_fingerprint
         ):  # The principal is the user, who need not be named again.
-            content = read_view_content(view, self.seen, policy, principal)
+            content = read_view_content(view, self.view_request, policy, principal)
         else:
-            content = view.get_idempotency_fingerprint(self.seen, policy)
+            content = view.get_idempotency_fingerprint(self.view_request, policy)
         return replace(content, handler=self._unusual_handler) if self._unusual_handler else content
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
@@ -232,13 +232,13 @@ class Guard(Door):
     def _admit(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
         """Claim the key at the first call of a handler. Later calls share that claim, or its failure."""
         if self.claim:
-            self.claim.require_session()  # Without the transaction, the writes would commit at once.
+            self.claim.require_connection()  # Without the transaction, the writes would commit at once.
         elif self.is_in_charge:
             raise self._failure()
         elif plan is None:
             stop_keeping(self.request)
         else:
-            self.seen, self._unusual_handler = request, _name_if_unusual(self._view, request, method, handler)
+            self.view_request, self._unusual_handler = request, _name_if_unusual(self._view, request, method, handler)
             try:
                 self._replacement = self.enter(with_compact_records(plan, self._view) if plan.policy.compact else plan)
             except Exception as error:

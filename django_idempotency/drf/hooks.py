@@ -91,7 +91,7 @@ def read_view_content(
         view.args,
         view.kwargs,
         policy,
-        seen=request,
+        view_request=request,
         skip_arguments=(suffix, in_path),
         skip_parameters=(override, in_query),
         suffix=f".{view.kwargs[suffix]}" if view.kwargs.get(suffix) else None,

@@ -20,10 +20,10 @@ from ..webhooks import is_webhook
 from .asynchronous import is_async, needs_thread
 from .atomic_requests import leads_to, transactions_of
 from .layers import dotted_path, layers_of
+from .lifecycle import FrameworkAdapter
 from .plan import plan_for
 from .problems import problem_response
 from .validation import class_of, validate_name, validate_view
-from .way import Door
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -92,13 +92,13 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
     name, is_target = dotted_path(named), partial(leads_to, view=unwrap(named))
 
     def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-        door = _ViewDoor(request, args, kwargs, transactions_of(request, is_target))
-        return door.serve(door.call, view, name, policy)
+        adapter = _DjangoAdapter(request, args, kwargs, transactions_of(request, is_target))
+        return adapter.serve(adapter.call, view, name, policy)
 
     return guarded
 
 
-class _ViewDoor(Door):
+class _DjangoAdapter(FrameworkAdapter):
     def call(self, view: Callable[..., Any], name: str, policy: IdempotencyPolicy) -> HttpResponseBase:
         plan = plan_for(policy, name, self.request.method or "")
         if plan and (replayed := self.enter(plan)) is not None:

@@ -30,11 +30,11 @@ from ..scopes import GUEST_NAME, by_user, caller_of, is_authenticated
 from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, lend, read_body, refuse_partial_form
-from .companions.deliveries import as_delivery
-from .companions.guests import find_former_principal
-from .companions.verification import require_signature
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
+from .special_cases.deliveries import as_delivery
+from .special_cases.guests import find_former_principal
+from .special_cases.verification import require_signature
 
 logger = logging.getLogger("django_idempotency")
 
@@ -43,7 +43,7 @@ class Reader:
     """Reads a request as a plain view gets it. Frameworks override the methods, which are called in this order."""
 
     request: HttpRequest
-    seen: Any
+    view_request: Any
     """The request that the view gets, which may be a wrapper of Django's."""
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
@@ -51,13 +51,13 @@ class Reader:
     """Whether the scope has looked for the caller in the session."""
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
-        return read_key(self.request, policy.key, self.seen)
+        return read_key(self.request, policy.key, self.view_request)
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
 
     def is_anonymous(self) -> bool:
-        return not is_authenticated(self.seen)
+        return not is_authenticated(self.view_request)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         user = principal if principal and policy.scope is None else partial(by_user, self.request)
@@ -69,10 +69,10 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
 
     :raises IdempotencyError: the request is refused.
     """
-    bookmark = Bookmark(reader.request, reader.seen)
+    bookmark = Bookmark(reader.request, reader.view_request)
     try:
         if plan.policy.verify is not None:
-            require_signature(plan, reader.request, reader.seen)
+            require_signature(plan, reader.request, reader.view_request)
         found = _observe(plan, reader) if plan.only_observes else _read_keyed(plan, reader)
         found = found or _accept_without_key(plan, reader.request)
     except IdempotencyError as error:
@@ -89,24 +89,24 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
 
 
 def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | None:
-    request, seen, policy = reader.request, reader.seen, plan.policy
+    request, view_request, policy = reader.request, reader.view_request, plan.policy
     try:  # Each step can be code of the project, which may query the database or read the body.
         if (key := reader.read_key(policy)) is None:
             if policy.key is not None:
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
-        principal = lend(request, seen, reader.read_principal, policy)
+        principal = lend(request, view_request, reader.read_principal, policy)
         if hasattr(getattr(request, "session", None), GUEST_NAME):
-            reader.is_guest, read_again = True, partial(lend, request, seen, reader.read_principal, policy)
+            reader.is_guest, read_again = True, partial(lend, request, view_request, reader.read_principal, policy)
             principal = find_former_principal(request, plan, key, read_again) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
             return RequestOutcome.ANONYMOUS
-        if names_nobody(principal) and by_user(seen) is None:
+        if names_nobody(principal) and by_user(view_request) is None:
             raise AnonymousScope
         scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
-        keyed = KeyedRequest(scope, key, content, age, origin=seen, equivalents=content.as_unparsed)
+        keyed = KeyedRequest(scope, key, content, age, origin=view_request, equivalents=content.as_unparsed)
         return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
     except DatabaseFailure as error:
         refuse_outage(error)

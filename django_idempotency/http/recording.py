@@ -24,10 +24,10 @@ from ..core.outcome_rules import declared_status
 from ..core.states import RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, template_hooks_of, watch_handlers
 from ..storage.errors import transient_cause
-from .companions.forms import find_form_errors
-from .companions.sessions import SessionKeeper
 from .plan import Plan
 from .responses import discard
+from .special_cases.forms import find_form_errors
+from .special_cases.sessions import SessionKeeper
 
 _STATUS_OF = {Http404: 404, PermissionDenied: 403, ValidationError: 400, SuspiciousOperation: 400, BadRequest: 400}
 """Django's own exceptions, which a project may render as it likes."""

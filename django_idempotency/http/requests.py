@@ -36,23 +36,23 @@ _finder_of_header = cache(from_header)
 # --- the key and its age ---
 
 
-def read_key(request: HttpRequest, find: FindKey | None = None, seen: Any = None) -> str | None:
+def read_key(request: HttpRequest, find: FindKey | None = None, view_request: Any = None) -> str | None:
     """Return the key in its stored form, or None if the request has none.
 
     :param find: the ``key`` of the policy.
-    :param seen: the request that ``find`` gets, if the view gets another one than Django's.
+    :param view_request: the request that ``find`` gets, if the view gets another one than Django's.
     :raises MalformedKey: the request has a value for the key, and it is none.
     """
-    seen = request if seen is None else seen
+    view_request = request if view_request is None else view_request
     try:
         if find is None:
             found = _finder_of_header(current().HEADER).find(request)
             return None if found is None else refuse_placeholder(found)
         if current().OBSERVE_ONLY:
-            with lend_request(request, seen):
-                found = find(seen)
+            with lend_request(request, view_request):
+                found = find(view_request)
         else:
-            found = lend(request, seen, find, seen)
+            found = lend(request, view_request, find, view_request)
         return None if found is None else check_sent_key(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
@@ -101,7 +101,7 @@ def read_content(
     kwargs: Mapping[str, Any],
     policy: ResolvedPolicy,
     *,
-    seen: Any = None,
+    view_request: Any = None,
     skip_arguments: Collection[str | None] = (),
     skip_parameters: Collection[str | None] = (),
     suffix: str | None = None,
@@ -113,7 +113,7 @@ def read_content(
 
     :param user: the name of the user if it is known already, or a function that finds it.
     :param args: the positional arguments of the view, and ``kwargs`` the others.
-    :param seen: the request of another framework around ``request``, if ``user`` asks that one.
+    :param view_request: the request of another framework around ``request``, if ``user`` asks that one.
     :param skip_arguments: the names of arguments of the view to skip.
     :param skip_parameters: the names of parameters in the query string to skip.
     :param suffix: the format to skip in the path, such as ``.json``.
@@ -123,7 +123,7 @@ def read_content(
     body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
     # A lazy authentication may parse the body only now.
-    principal = user if isinstance(user, str) else lend(request, seen, user) or ""
+    principal = user if isinstance(user, str) else lend(request, view_request, user) or ""
     return Content(
         method=method,
         body=body,

@@ -13,7 +13,7 @@ from ..retention import partitions
 from ..storage import store_for
 from ..storage.ages import claim_conditions, claims_in_flight, is_stale, needs_review
 from ..storage.staged_tasks import measure_backlog
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 from .history import age_of_oldest, endpoint_of_scope
 
 

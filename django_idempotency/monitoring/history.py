@@ -21,7 +21,7 @@ from django.db.models.functions import Left, StrIndex, Substr
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
-from ..internals.django.db import takes_several
+from ..internals.django.db import supports_multiple_statements
 from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
 from ..storage.ages import claims_in_flight, span
@@ -70,7 +70,7 @@ def add_counts(connection: BaseDatabaseWrapper, counts: Mapping[Line, int]) -> N
         arguments = (json.dumps(rows),)
     with connection.cursor() as cursor:
         # Behind a pooler, a statement that waits for a locked table keeps a connection from the requests.
-        limit = "SET LOCAL lock_timeout = '1s'; " if takes_several(connection) else ""
+        limit = "SET LOCAL lock_timeout = '1s'; " if supports_multiple_statements(connection) else ""
         cursor.execute(limit + DIALECTS[connection.vendor].add_counts, arguments)
 
 

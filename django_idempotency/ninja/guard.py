@@ -22,9 +22,9 @@ from ..core.errors import AnonymousScope, IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..http.asynchronous import needs_thread
+from ..http.lifecycle import FrameworkAdapter
 from ..http.plan import plan_for
 from ..http.requests import has_key, read_content
-from ..http.way import Door
 from ..internals.ninja import checks_of, copy_with_checks, handle_errors_by
 from ..scopes import GENERIC, by_credential, by_user, by_user_or_session, has_doubtful_user
 from ..storage.errors import is_out_of_reach
@@ -37,7 +37,7 @@ def is_in_force(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
     return getattr(request, _IN_FORCE, None) is policy
 
 
-class Guard(Door):
+class Guard(FrameworkAdapter):
     """Handles the key of one request to an operation.
 
     :param name: the dotted path of the function.

@@ -19,7 +19,7 @@ from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
-from ..storage.transactions import commits_by_hand
+from ..storage.transaction_state import commits_by_hand
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
 
 

@@ -25,7 +25,7 @@ from ..internals.asgiref import shield_coroutines
 from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
-from ..storage.transactions import mark_beginning, require_commit
+from ..storage.transaction_state import mark_beginning, require_commit
 from .outside_answers import record_answer
 from .sweeping import SweepOutcome, SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
 

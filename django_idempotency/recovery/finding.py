@@ -32,7 +32,7 @@ from ..retention import chunks
 from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.errors import sqlstate
-from ..storage.transactions import time_limit
+from ..storage.transaction_state import time_limit
 
 _MOST_USERS = 20
 _CANCELLED = "57014"

@@ -21,7 +21,7 @@ from ..core.values import as_stored
 from ..internals.asgiref import shield_coroutines
 from ..storage import Store, store_for
 from ..storage.ages import find_by_derived_key
-from ..storage.transactions import find_last_commit
+from ..storage.transaction_state import find_last_commit
 from .sweeping import sweep_claim
 
 logger = logging.getLogger("django_idempotency")

@@ -44,7 +44,7 @@ from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..storage.errors import error_class
-from ..storage.transactions import not_left_open, time_limit
+from ..storage.transaction_state import not_left_open, time_limit
 from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")

@@ -15,7 +15,7 @@ from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
-from ..storage.transactions import transaction_on
+from ..storage.transaction_state import transaction_on
 from .intervals import Interval
 from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
 

@@ -36,9 +36,9 @@ def store_for(alias: str) -> Store:
 def _store_class(vendor: str) -> Callable[[str], Store] | None:
     # Imported here, because each needs the driver of its database.
     if vendor == "postgresql":
-        from .new_sessions import NewSessionStore
+        from .new_connections import NewConnectionStore
 
-        return NewSessionStore
+        return NewConnectionStore
     if vendor == "mysql":
         from .mariadb import MariaDBStore
 

@@ -18,7 +18,7 @@ from ..core.errors import TransactionConflict
 from ..core.processes import per_process
 from ..internals.django import db
 from .errors import has_no_room, keeps_session
-from .transactions import has_lost_session
+from .transaction_state import has_lost_connection
 
 Result = TypeVar("Result")
 
@@ -48,14 +48,14 @@ def drop_if_read_only(connection: BaseDatabaseWrapper) -> None:
             connection.close()
 
 
-def drop_lost_sessions() -> None:
+def drop_lost_connections() -> None:
     """Close the connections whose session has ended. A consumer of messages has no request that would do so.
 
     ``close_old_connections()`` would also close working ones, and their locks and writes would go without an error.
     """
     for connection in connections.all(initialized_only=True):
         is_in_transaction = connection.in_atomic_block or not connection.autocommit
-        if db.had_errors(connection) and not is_in_transaction and has_lost_session(connection):
+        if db.had_errors(connection) and not is_in_transaction and has_lost_connection(connection):
             connection.close()
 
 
@@ -85,7 +85,7 @@ def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, con
     is_dropped = connection.connection is None and not db.was_closed(connection)  # by an engine, as it was dead
     if not connection.in_atomic_block or os.getpid() != owner:
         connect()
-    elif is_dropped or has_lost_session(connection):
+    elif is_dropped or has_lost_connection(connection):
         raise TransactionConflict
     else:
         raise TransactionManagementError(

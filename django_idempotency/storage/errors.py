@@ -96,7 +96,7 @@ def _ends_session(error: BaseException) -> bool:
     return diagnosis is not None and (diagnosis.severity == "FATAL" or "pool_" in (diagnosis.source_file or ""))
 
 
-JUST_MOVING = "40001"
+SERIALIZATION_FAILURE = "40001"
 """SQLSTATE of a write to a row that is being moved to another partition: its claim has just been sealed."""
 
 SILENT = "25P03"

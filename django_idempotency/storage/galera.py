@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from .transactions import send_past_wrappers
+from .transaction_state import send_past_wrappers
 
 _nodes: dict[str, bool] = {}
 """Whether an alias leads to a cluster. Each process asks once."""

@@ -26,7 +26,7 @@ from .dialects import DIALECTS, Now
 from .errors import find_first_failure, sqlstate
 from .galera import catch_up, is_node
 from .portable import PortableStore
-from .transactions import send_past_wrappers
+from .transaction_state import send_past_wrappers
 
 logger = logging.getLogger("django_idempotency")
 

@@ -2,7 +2,7 @@
 
 A claim needs several queries. They are in a function on the server, so that they take one round trip and their plans
 are kept for the session, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file is not
-edited: the next version of the function is a new file. ``new_sessions`` does without them where that is faster.
+edited: the next version of the function is a new file. ``new_connections`` does without them where that is faster.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from ..core.states import (
     Sealing,
     Verdict,
 )
-from ..internals.django.db import count_savepoints, takes_several, wrappers_of
+from ..internals.django.db import count_savepoints, supports_multiple_statements, wrappers_of
 from .base import NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
-from .errors import JUST_MOVING, sqlstate, transient_cause
+from .errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
 from .round_trips import Arguments, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
 
@@ -164,7 +164,7 @@ class PostgresStore:
     def can_claim_and_begin(self) -> bool:
         connection = connections[self.alias]
         return (
-            takes_several(connection)
+            supports_multiple_statements(connection)
             and not connection.in_atomic_block
             and _reads_committed.get(connection.connection, True)
         )
@@ -427,7 +427,7 @@ def _executed(cursor: Any, statement: str, arguments: tuple[Any, ...]) -> bool:
         try:
             cursor.execute(statement, arguments)
         except OperationalError as error:
-            if sqlstate(error) != JUST_MOVING:
+            if sqlstate(error) != SERIALIZATION_FAILURE:
                 raise
         else:
             return True

@@ -16,7 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
-from .transactions import send_past_wrappers
+from .transaction_state import send_past_wrappers
 
 logger = logging.getLogger("django_idempotency")
 

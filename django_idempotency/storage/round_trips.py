@@ -15,7 +15,7 @@ from typing import Any
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ..internals.django.db import takes_several
+from ..internals.django.db import supports_multiple_statements
 from ..internals.django.db_savepoints import NestedSavepoint, Savepoint, SentSavepoint
 from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, awaits_begin, execute_with_begin, is_in_own_block
 
@@ -24,7 +24,7 @@ Arguments = tuple[Any, ...] | dict[str, Any] | None
 
 def savepoint_on(connection: BaseDatabaseWrapper) -> Savepoint:
     """Return the savepoint that takes the fewest round trips on this connection."""
-    return SentSavepoint(connection) if takes_several(connection) else NestedSavepoint(connection)
+    return SentSavepoint(connection) if supports_multiple_statements(connection) else NestedSavepoint(connection)
 
 
 def execute_after(cursor: Any, statement: str, arguments: Arguments, *, first: str | None, may_begin: bool) -> None:
@@ -47,7 +47,7 @@ def may_send_commit(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if a COMMIT in our message would end the open transaction as Django's own would."""
     driver: Any = connection.connection
     return (
-        takes_several(connection)
+        supports_multiple_statements(connection)
         and driver.pgconn.transaction_status == IN_TRANSACTION
         and not is_in_own_block(driver)
         # A server that has sent something has probably ended the session. The next statement finds out, and if that is

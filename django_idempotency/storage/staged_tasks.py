@@ -17,7 +17,7 @@ from .ages import span
 from .dialects import Later, Now
 from .layouts import is_flat
 from .standbys import PRIMARY, primaries
-from .transactions import time_limit
+from .transaction_state import time_limit
 
 BATCH = 200
 

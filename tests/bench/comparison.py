@@ -31,8 +31,8 @@ class Comparison:
     def calls(self) -> None:
         ours = [each for each in self._variants if each.path in ("/atomic/", "/leased/")]
         self._tables["calls in the package"][WARM.name] = {
-            each.name: f"{len(way.calls)} in {len(way.files)} files"
-            for each, (way,) in measure.in_workers(ours, worker.calls, WARM).items()
+            each.name: f"{len(trace.calls)} in {len(trace.files)} files"
+            for each, (trace,) in measure.in_workers(ours, worker.calls, WARM).items()
         }
 
     def instructions(self) -> None:

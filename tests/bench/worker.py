@@ -20,7 +20,7 @@ from django.db import connection
 
 import django_idempotency
 
-from . import callgrind, way
+from . import call_trace, callgrind
 from .cases import Case
 
 _application = cache(get_wsgi_application)
@@ -96,8 +96,8 @@ def peak_bytes(path: str, case: Case) -> float:
     return median(peaks)
 
 
-def calls(path: str, case: Case) -> way.Way:
-    with way.recorded() as walked:
+def calls(path: str, case: Case) -> call_trace.Trace:
+    with call_trace.recorded() as walked:
         _caller(path, case).post()
     return walked
 
@@ -114,8 +114,8 @@ def time_claims(count: int) -> float:
 
 def serve() -> None:
     """Call the functions that the owner sends, until it closes the pipe or dies."""
-    if Path(django_idempotency.__file__).resolve().parent != way.PACKAGE:
-        raise RuntimeError(f"{django_idempotency.__file__} was imported in place of {way.PACKAGE}.")
+    if Path(django_idempotency.__file__).resolve().parent != call_trace.PACKAGE:
+        raise RuntimeError(f"{django_idempotency.__file__} was imported in place of {call_trace.PACKAGE}.")
     _application()
     with Connection(int(sys.argv[1])) as pipe, suppress(EOFError):
         while True:

@@ -17,7 +17,7 @@ from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from django_idempotency.storage import connecting, store_for
 from django_idempotency.storage.connecting import background_connection, own_connection
-from django_idempotency.storage.transactions import transaction_on
+from django_idempotency.storage.transaction_state import transaction_on
 from tests.support.calls import ask
 from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
 from tests.support.payer import effects

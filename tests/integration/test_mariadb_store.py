@@ -27,7 +27,7 @@ from django_idempotency.retention import chunks, pruning
 from django_idempotency.storage import galera, staged_tasks
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
 from django_idempotency.storage.errors import is_out_of_reach, transient_cause
-from django_idempotency.storage.transactions import require_whole
+from django_idempotency.storage.transaction_state import require_same_transaction
 from tests.support.backends import on_mariadb
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
@@ -424,7 +424,7 @@ def test_a_transaction_that_begins_again_after_the_claim_notices_a_deadlock_too(
     try:
         connections[alias].cursor().execute("ROLLBACK")
         with pytest.raises(BrokenTransaction):
-            require_whole(connections[alias])
+            require_same_transaction(connections[alias])
     finally:
         transactions.roll_back()
 

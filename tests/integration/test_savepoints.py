@@ -24,7 +24,7 @@ from django_idempotency.internals.psycopg import awaits_begin
 from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.errors import transient_cause
 from django_idempotency.storage.round_trips import savepoint_on
-from django_idempotency.storage.transactions import transaction_on
+from django_idempotency.storage.transaction_state import transaction_on
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
 

@@ -69,7 +69,7 @@ def test_an_error_is_noted_although_it_was_caught(connection):
 
 def test_a_wrapper_is_listed(connection):
     with connection.execute_wrapper(print):
-        assert (db.wrappers_of(connection), db.takes_several(connection)) == ([print], False)
+        assert (db.wrappers_of(connection), db.supports_multiple_statements(connection)) == ([print], False)
 
 
 @postgres_only

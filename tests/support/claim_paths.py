@@ -6,18 +6,18 @@ The package chooses by the age of a session, which in tests depends on their ord
 import os
 from unittest.mock import patch
 
-from django_idempotency.storage.new_sessions import NewSessionStore
+from django_idempotency.storage.new_connections import NewConnectionStore
 
 VARIABLE = "IDEMPOTENCY_TEST_PATH"
 PATHS = ("functions", "plain")
 
-_CHOICES = {"functions": lambda *_: False, "plain": lambda *_: True, "automatic": NewSessionStore._is_new}
+_CHOICES = {"functions": lambda *_: False, "plain": lambda *_: True, "automatic": NewConnectionStore._is_new}
 
 
 def taking(path):
     if path not in _CHOICES:
         raise ValueError(f"{VARIABLE} must be one of {', '.join(_CHOICES)}, and not {path!r}.")
-    return patch.object(NewSessionStore, "_is_new", _CHOICES[path])
+    return patch.object(NewConnectionStore, "_is_new", _CHOICES[path])
 
 
 def path_of_run(default="functions"):

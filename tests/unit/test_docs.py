@@ -132,12 +132,12 @@ def test_the_receiver_of_the_guide_is_still_there_when_ready_has_ended(capsys: p
         counted.sender_receivers_cache.clear()
 
 
-def test_every_room_of_the_package_is_in_the_picture() -> None:
+def test_every_layer_of_the_package_is_in_the_picture() -> None:
     package = REPOSITORY / "django_idempotency"
-    rooms = {path.parent.name for path in package.glob("*/__init__.py")}
+    folders = {path.parent.name for path in package.glob("*/__init__.py")}
     modules = {path.stem for path in package.glob("[!_]*.py")}
-    drawn = (REPOSITORY / "docs/_diagrams/rooms.svg").read_text(encoding="utf-8")
-    assert {name for name in rooms if f"{name}/" not in drawn} | {
+    drawn = (REPOSITORY / "docs/_diagrams/layers.svg").read_text(encoding="utf-8")
+    assert {name for name in folders if f"{name}/" not in drawn} | {
         name for name in modules if name not in drawn
     } == set()
 

@@ -50,7 +50,7 @@ import sys, threading
 from importlib import import_module
 from django.conf import settings
 
-for name in ['conf', 'retention', 'failpoints', 'signals', 'core.request_outcomes', 'storage', 'storage.transactions',
+for name in ['conf', 'retention', 'failpoints', 'signals', 'core.request_outcomes', 'storage', 'storage.transaction_state',
              'storage.schema', 'apps']:
     import_module(f'django_idempotency.{name}')
     assert not settings.configured, f'{name} reads the settings'

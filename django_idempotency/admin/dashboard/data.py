@@ -24,7 +24,7 @@ from ...retention.rules import PlannedAction, plan_actions
 from ...storage import store_for
 from ...storage.ages import claims_in_flight, needs_review, with_ages
 from ...storage.dialects import Interval, Size
-from ...storage.transactions import time_limit
+from ...storage.transaction_state import time_limit
 from .series import ANSWERED, Range, Series, build_series
 
 SAMPLE = 1000

@@ -21,7 +21,7 @@ from ...monitoring import history
 from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
-from ...storage.transactions import time_limit
+from ...storage.transaction_state import time_limit
 from ..base import CLAIM_STATES, KeyPages, database_of, databases_of
 from . import data, figures
 from .figures import format_number

@@ -82,7 +82,7 @@ def cannot_commit(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the open transaction can only roll back, even if the view has caught the error."""
     if connection.needs_rollback or connection.closed_in_transaction or connection.connection is None:
         return True
-    # The other databases undo only the statement that failed. If MariaDB undid more, ``require_whole`` notices.
+    # The other databases undo only the statement that failed. If MariaDB undid more, ``require_same_transaction`` notices.
     return status_of(connection) in {IN_ERROR, UNKNOWN}
 
 
@@ -128,7 +128,7 @@ def count_savepoints(connection: BaseDatabaseWrapper) -> int:
     return sum(savepoint is not None for savepoint in connection.savepoint_ids)
 
 
-def takes_several(connection: BaseDatabaseWrapper) -> bool:
+def supports_multiple_statements(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if one message can have several statements, ``False`` otherwise."""
     return (
         connection.vendor == "postgresql"

@@ -1,6 +1,6 @@
 """Let the body of a request be read more than once: by authentication, for the fingerprint, and by the view.
 
-Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``seen`` is the
+Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``view_request`` is the
 request that the project's code gets. That of the REST framework may have a stream of its own.
 """
 
@@ -175,7 +175,7 @@ def _has_stand_in(request: Any) -> bool:
     )
 
 
-def lend(request: HttpRequest, seen: Any, function: Callable[..., _T], *args: Any) -> _T:
+def lend(request: HttpRequest, view_request: Any, function: Callable[..., _T], *args: Any) -> _T:
     """Call code of the project, which may read the body. The view can read it as if nobody had.
 
     :raises UnreadablePostError: the connection has broken during an earlier read.
@@ -190,22 +190,22 @@ def lend(request: HttpRequest, seen: Any, function: Callable[..., _T], *args: An
     found = function(*args)
     if not isinstance(vars(request).get("_stream"), _UnreadBody):
         _rewind(request, is_parsed=is_parsed)
-        _rewind_own(request, seen)
+        _rewind_own(request, view_request)
     return found
 
 
 @contextmanager
-def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
+def lend_request(request: HttpRequest, view_request: Any) -> Iterator[None]:
     """Let the code inside read the request. The view gets it as if nobody had, even if that code fails.
 
-    :param seen: the request of another framework around ``request``, or None. It remembers what it has parsed, and
+    :param view_request: the request of another framework around ``request``, or None. It remembers what it has parsed, and
         that nothing could be parsed.
     :raises ValueError: the code inside has raised another exception than MalformedKey, and no part of the body is lost.
     """
     keep_readable(request)
     unread = vars(request).get("_stream")
     # Iterators, because reports of errors would show a dictionary with all cookies and headers.
-    before = [(each, iter(vars(each).copy().items())) for each in (request, seen) if each is not None]
+    before = [(each, iter(vars(each).copy().items())) for each in (request, view_request) if each is not None]
     try:
         yield
     except MalformedKey:
@@ -223,7 +223,7 @@ def lend_request(request: HttpRequest, seen: Any) -> Iterator[None]:
         vars(request).update(kept)
         if isinstance(kept.get("_stream"), _FILES):
             kept["_stream"].seek(0)
-        _rewind_own(request, seen)
+        _rewind_own(request, view_request)
 
 
 def _rewind(request: Any, *, is_parsed: bool) -> None:
@@ -238,9 +238,9 @@ def _rewind(request: Any, *, is_parsed: bool) -> None:
         request._read_started = is_parsed or hasattr(request, "_body")
 
 
-def _rewind_own(request: HttpRequest, seen: Any) -> None:
+def _rewind_own(request: HttpRequest, view_request: Any) -> None:
     """Rewind the stream that the REST framework makes of ``request.body``. A parser may have closed it."""
-    own = None if seen is request else getattr(seen, "_stream", None)
+    own = None if view_request is request else getattr(view_request, "_stream", None)
     if isinstance(own, io.BytesIO) and not own.closed:
         own.seek(0)
 
@@ -251,21 +251,21 @@ class Bookmark:
     The view may go on where code in front of it has stopped, such as after the first line, or in a lazy parser of CSV.
     """
 
-    def __init__(self, request: Any, seen: Any) -> None:
-        self._request, self._seen = request, seen
+    def __init__(self, request: Any, view_request: Any) -> None:
+        self._request, self._view_request = request, view_request
         self._in_uploads: dict[Any, int] = {}
         self._in_streams: list[tuple[Any, int]] = []
         if isinstance(vars(request).get("_stream"), _UnreadBody):
             return
-        self._in_uploads = {upload: upload.tell() for upload in find_uploads(request, seen)}
+        self._in_uploads = {upload: upload.tell() for upload in find_uploads(request, view_request)}
         self._in_streams = [
             (each, each.tell())
-            for each in (vars(request).get("_stream"), vars(seen).get("_stream"))
+            for each in (vars(request).get("_stream"), vars(view_request).get("_stream"))
             if isinstance(each, _FILES) and not each.closed and each.tell() and not is_parsed_from_stream(request)
         ]
 
     def restore(self) -> None:
-        for upload in find_uploads(self._request, self._seen):  # The key may be the hash of a file.
+        for upload in find_uploads(self._request, self._view_request):  # The key may be the hash of a file.
             upload.seek(self._in_uploads.get(upload, 0))
         for stream, place in self._in_streams:
             if not stream.closed:

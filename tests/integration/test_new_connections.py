@@ -11,7 +11,7 @@ from django.db import OperationalError, connections
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions
-from django_idempotency.storage.new_sessions import PLAIN_CLAIMS
+from django_idempotency.storage.new_connections import PLAIN_CLAIMS
 from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of

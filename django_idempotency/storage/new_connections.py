@@ -24,7 +24,7 @@ from ..core.states import ClaimAnswer, ClaimRow, Record, State, Verdict
 from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
 from .base import COLUMNS, record_from
-from .errors import JUST_MOVING, is_cut_short, is_in_broken_transaction, sqlstate
+from .errors import SERIALIZATION_FAILURE, is_cut_short, is_in_broken_transaction, sqlstate
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
 from .round_trips import execute_after
 from .standbys import PRIMARY, primaries
@@ -119,7 +119,7 @@ COMMIT
 """  # noqa: S608 - nothing of a caller's
 
 
-class NewSessionStore(PostgresStore):
+class NewConnectionStore(PostgresStore):
     """The store on PostgreSQL, with plain statements where they are faster than its functions."""
 
     def __init__(self, alias: str) -> None:
@@ -138,7 +138,7 @@ class NewSessionStore(PostgresStore):
     ) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         # In autocommit, the claim is that of an operation, whose steps need the functions in any case.
-        if _is_kept(connection) or connection.get_autocommit() or not db.takes_several(connection):
+        if _is_kept(connection) or connection.get_autocommit() or not db.supports_multiple_statements(connection):
             return super()._claim(claim, silence, first, then, commits=commits)
         pgconn = connection.connection.pgconn
         self._claims[pgconn] = self._claims.get(pgconn, 0) + 1
@@ -170,7 +170,7 @@ class NewSessionStore(PostgresStore):
 
     def _must_repeat(self, connection: Any, error: Exception) -> bool:
         # If another owner has just sealed the row, the function will answer that the claim is lost.
-        has_moved = sqlstate(error) == JUST_MOVING and self._is_new(connection)
+        has_moved = sqlstate(error) == SERIALIZATION_FAILURE and self._is_new(connection)
         return not has_moved and super()._must_repeat(connection, error)
 
 

@@ -15,16 +15,16 @@ from ..bodies import BROKEN_OFF, lend
 from ..plan import Plan
 
 
-def require_signature(plan: Plan, request: HttpRequest, seen: Any) -> None:
+def require_signature(plan: Plan, request: HttpRequest, view_request: Any) -> None:
     """Return only if the request may run the view, or get a recorded response.
 
-    :param seen: the request that the view gets.
+    :param view_request: the request that the view gets.
     :raises IdempotencyError: the request is refused.
     """
     if plan.refuses_method:
         raise MethodNotAllowed(sorted(plan.policy.methods))
     try:
-        is_valid = lend(request, seen, _verify, plan.policy, seen)
+        is_valid = lend(request, view_request, _verify, plan.policy, view_request)
     except Exception as error:
         without_arguments(error)  # The variables of a function that verifies hold its secret.
         if isinstance(error, UnreadablePostError):

@@ -1,4 +1,4 @@
-"""The way of each request to a protected view, and the door by which a framework enters and leaves it."""
+"""The lifecycle of each request to a protected view, and the adapter by which a framework enters and leaves it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
-from ..claims.hooks import report_after_commits
+from ..claims.on_commit import report_after_commits
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..core.errors import (
@@ -31,36 +31,36 @@ from ..failpoints import hit_failpoint
 from ..signals import report
 from ..storage.errors import is_out_of_reach
 from .bodies import stop_keeping
-from .companions import logins  # noqa: F401 - It listens for logins.
-from .companions.guests import delay_session_deletion, keep_former_name
-from .companions.sessions import SessionKeeper
 from .plan import Plan
 from .problems import problem_response
 from .reading import Reader, read
 from .recording import render_and_judge
 from .responses import build_response, replace_result
+from .special_cases import logins  # noqa: F401 - It listens for logins.
+from .special_cases.guests import delay_session_deletion, keep_former_name
+from .special_cases.sessions import SessionKeeper
 
 logger = logging.getLogger("django_idempotency")
 
 _REFUSALS_OF_DJANGO = (BadRequest, Http404, PermissionDenied, SuspiciousOperation)
 
-Way = Generator[None, HttpResponseBase, HttpResponseBase]
+Lifecycle = Generator[None, HttpResponseBase, HttpResponseBase]
 
 
-def run_once(plan: Plan, door: Door) -> Way:
-    """Return the response to send. The handler runs at ``yield``. After an error, the door rolls back."""
+def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
+    """Return the response to send. The handler runs at ``yield``. After an error, the adapter rolls back."""
     # Read.
-    keyed = read(plan, door)
+    keyed = read(plan, adapter)
     if isinstance(keyed, RequestOutcome):
-        door.is_in_charge, door.unprotected = False, (keyed, plan.endpoint)
+        adapter.is_in_charge, adapter.unprotected = False, (keyed, plan.endpoint)
         return (yield)
 
     # Claim.
-    door.prepare_claim(plan, keyed)
-    claim = claim_key(keyed, plan.policy, door.transactions)
+    adapter.prepare_claim(plan, keyed)
+    claim = claim_key(keyed, plan.policy, adapter.transactions)
     if isinstance(claim, Replay):
-        return plan.replay(claim.response, plan.policy, door.request)
-    door.claim = claim
+        return plan.replay(claim.response, plan.policy, adapter.request)
+    adapter.claim = claim
     del keyed  # It may hold a large body.
 
     # Run.
@@ -70,18 +70,22 @@ def run_once(plan: Plan, door: Door) -> Way:
     # Record.
     claim.before_rendering()
     response, result = render_and_judge(
-        plan, door.request, response, door.exception, session=door.session, represent=door.represent
+        plan, adapter.request, response, adapter.exception, session=adapter.session, represent=adapter.represent
     )
 
     # Seal or release, and commit.
-    door.claim = None  # From here on, it rolls back by itself.
+    adapter.claim = None  # From here on, it rolls back by itself.
     of_operation = claim.finish(result)
-    if door.session:
-        door.session.after_commit(response.status_code)
-    return response if of_operation is None else door.put_result(response, build_response(of_operation, door.request))
+    if adapter.session:
+        adapter.session.after_commit(response.status_code)
+    return (
+        response
+        if of_operation is None
+        else adapter.put_result(response, build_response(of_operation, adapter.request))
+    )
 
 
-class Door(Reader):
+class FrameworkAdapter(Reader):
     """Translates between a framework and :func:`run_once`, for one request.
 
     Inside ``serve``, the framework calls ``enter`` once it knows the caller, and ``leave`` once it has a response.
@@ -100,14 +104,14 @@ class Door(Reader):
     """Returns what is recorded in place of a response that must not be rendered before the commit."""
     put_result = staticmethod(replace_result)
 
-    _way: Way | None = None
-    _of_function: ref[Exception] | None = None
+    _lifecycle: Lifecycle | None = None
+    _nested_once_error: ref[Exception] | None = None
     """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
 
     def __init__(
         self, request: HttpRequest, args: tuple[Any, ...], kwargs: Mapping[str, Any], transactions: RequestTransactions
     ) -> None:
-        self.request = self.seen = request
+        self.request = self.view_request = request
         self.args, self.kwargs, self.transactions = args, kwargs, transactions
 
     def serve(self, call: Callable[..., HttpResponseBase], *args: Any) -> HttpResponseBase:
@@ -120,7 +124,7 @@ class Door(Reader):
                 self.abandon(error)
                 raise
             finally:
-                self.exception = self._way = None  # They lead back here, and would keep the request alive.
+                self.exception = self._lifecycle = None  # They lead back here, and would keep the request alive.
                 if self.is_in_charge:  # Otherwise, only the view can have ended a block, and may have opened another.
                     self.transactions.give_back()
                 stop_keeping(self.request)  # A middleware may log the beginning of what a stranger has sent.
@@ -130,13 +134,13 @@ class Door(Reader):
             return self.refuse(error)
 
     def enter(self, plan: Plan) -> HttpResponse | None:
-        """Go the way up to the handler. Return the recorded response, or None if the handler must run.
+        """Run the lifecycle up to the handler. Return the recorded response, or None if the handler must run.
 
         :raises IdempotencyError: the request is refused.
         """
-        self.is_in_charge, way = True, run_once(plan, self)
+        self.is_in_charge, lifecycle = True, run_once(plan, self)
         try:
-            next(way)
+            next(lifecycle)
         except StopIteration as end:
             return cast("HttpResponse", end.value)
         except ResponseNotStored as error:
@@ -150,7 +154,7 @@ class Door(Reader):
                 self.session.after_claim(will_run=self.claim is not None)
         if self.is_guest and self.claim is not None:
             delay_session_deletion(self.request, self.claim)
-        self._way = way
+        self._lifecycle = lifecycle
         return None
 
     def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:
@@ -164,15 +168,15 @@ class Door(Reader):
             self.session = SessionKeeper(self.request)
 
     def leave(self, response: HttpResponseBase) -> HttpResponseBase:
-        """Go the rest of the way, and return the response to send.
+        """Run the rest of the lifecycle, and return the response to send.
 
         :raises IdempotencyError: send this error instead.
         """
-        if self._way is not None:
+        if self._lifecycle is not None:
             if self.is_guest:
                 keep_former_name(self.request)
             try:
-                self._way.send(response)
+                self._lifecycle.send(response)
             except StopIteration as end:
                 response = end.value
         if unprotected := self.unprotected:
@@ -198,8 +202,8 @@ class Door(Reader):
         if not (self.is_in_charge and isinstance(error, IdempotencyError)):
             return False
         if of_handler and self.claim is not None and not is_failure(error):
-            self._of_function = ref(error)
-        return self._of_function is None or error is not self._of_function()
+            self._nested_once_error = ref(error)
+        return self._nested_once_error is None or error is not self._nested_once_error()
 
     def drop_late_refusal(self, error: Exception) -> bool:
         """Log ``error`` if Django would make a refusal of it, although an operation has sealed its response.
@@ -219,7 +223,7 @@ class Door(Reader):
 
         :raises IdempotencyError: send this error instead.
         """
-        claim, self.claim, self._way = self.claim, None, None
+        claim, self.claim, self._lifecycle = self.claim, None, None
         is_refused_by_view = claim is not None and isinstance(error, _REFUSALS_OF_DJANGO)
         if claim is None and (left := find_current_claim()) and left.transactions is self.transactions:
             claim = left  # A time limit has come right before its end.

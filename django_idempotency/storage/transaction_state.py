@@ -32,7 +32,7 @@ def find_last_commit() -> str | None:
     return None
 
 
-def has_lost_session(connection: BaseDatabaseWrapper) -> bool:
+def has_lost_connection(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the server has ended the session of the open transaction, ``False`` otherwise."""
     if db.was_closed(connection):  # by the view itself
         return False
@@ -68,7 +68,7 @@ def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> 
     is_open = getattr(connection.connection, "in_transaction", True) if status is None else status != IDLE
     if is_open and connection.in_atomic_block and not cannot_commit(connection):
         if is_next:
-            require_whole(connection)
+            require_same_transaction(connection)
         return
     logger.error(
         "The transaction on %r was broken or ended right before its COMMIT. Look for code of the project that runs "
@@ -153,7 +153,7 @@ _NO_SAVEPOINT = 1305
 def mark_beginning(connection: BaseDatabaseWrapper) -> None:
     """Call this when a transaction for the code of the project has begun.
 
-    On MariaDB, it marks the beginning for :func:`require_whole`, unless the transaction is inside another one.
+    On MariaDB, it marks the beginning for :func:`require_same_transaction`, unless the transaction is inside another one.
     """
     db.forget_schema(connection)
     if connection.vendor == "mysql" and len(blocks := db.read_nesting(connection).blocks) == 1:
@@ -161,7 +161,7 @@ def mark_beginning(connection: BaseDatabaseWrapper) -> None:
         _marked.add(blocks[0])
 
 
-def require_whole(connection: BaseDatabaseWrapper) -> None:
+def require_same_transaction(connection: BaseDatabaseWrapper) -> None:
     """Check that the open transaction is still the one that :func:`mark_beginning` has marked.
 
     InnoDB ends a deadlock by rolling back a whole transaction, and the next statement silently begins another one. Code

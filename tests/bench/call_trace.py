@@ -1,7 +1,7 @@
-"""Prints and counts the way of one warm request through the package: which functions it calls, in which files.
+"""Prints and counts the path of one warm request through the package: which functions it calls, in which files.
 
-python -m tests.bench.way                 # the counts of each way
-python -m tests.bench.way --show atomic   # and every call of one, indented as they nest
+python -m tests.bench.call_trace                 # the counts of each mode
+python -m tests.bench.call_trace --show atomic   # and every call of one, indented as they nest
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Call:
 
 
 @dataclass
-class Way:
+class Trace:
     calls: list[Call] = field(default_factory=list)
 
     @property
@@ -51,9 +51,9 @@ class Way:
 
 
 @contextmanager
-def recorded() -> Iterator[Way]:
+def recorded() -> Iterator[Trace]:
     """The calls into the package, in this thread, until the end of the block."""
-    way, depth = Way(), 0
+    trace, depth = Trace(), 0
 
     def note(frame: FrameType, event: str, _: Any) -> None:
         nonlocal depth
@@ -65,12 +65,12 @@ def recorded() -> Iterator[Way]:
             return
         # Lambdas and comprehensions belong to the function that they stand in.
         if not code.co_name.startswith("<"):
-            way.calls.append(Call(depth, str(Path(code.co_filename).relative_to(PACKAGE)), code.co_qualname))
+            trace.calls.append(Call(depth, str(Path(code.co_filename).relative_to(PACKAGE)), code.co_qualname))
         depth += 1
 
     sys.setprofile(note)
     try:
-        yield way
+        yield trace
     finally:
         sys.setprofile(None)
 
@@ -82,7 +82,7 @@ def ways() -> dict[str, Callable[[], object]]:
     client = Client(SERVER_NAME="localhost")
 
     def post(path: str, key: str) -> None:
-        body = {"amount": 4200, "currency": "EUR", "reference": "way"}
+        body = {"amount": 4200, "currency": "EUR", "reference": "trace"}
         response = client.post(path, body, content_type="application/json", headers={"Idempotency-Key": key})
         assert response.status_code == 201, response.content
 
@@ -107,11 +107,11 @@ def main() -> None:
         for name, walk in ways().items():
             for _ in range(3):
                 walk()
-            with recorded() as way:
+            with recorded() as trace:
                 walk()
-            print(f"{name:8}{way}")
+            print(f"{name:8}{trace}")
             if name == options.show:
-                for call in way.calls:
+                for call in trace.calls:
                     print(f"{'  ' * call.depth}{call.file}: {call.function}")
 
 
