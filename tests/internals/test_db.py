@@ -1,6 +1,7 @@
 """What the package assumes about the transactions of Django and psycopg, and about asgiref.
 
-The savepoints and the early BEGIN are in integration/test_savepoints.py, and cursors in scenarios/test_leftovers.py.
+The savepoints and the early BEGIN are in integration/claims/test_savepoints.py,
+and cursors in scenarios/test_leftovers.py.
 """
 
 import asyncio

@@ -393,7 +393,7 @@ class Sweeper:
                 sys.executable, "-m", "example_project.manage",
                 "idempotency", "sweep", "--forever", "--interval", "0.2", "--json",
             ],
-            cwd=Path(__file__).resolve().parents[2],
+            cwd=Path(__file__).resolve().parents[3],
             env=os.environ
             | {
                 "DATABASE_URL": url_of_tests(),

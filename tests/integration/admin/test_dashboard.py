@@ -25,9 +25,8 @@ from django_idempotency.retention import chunks
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.rules import Attachment, Partition, plan_actions
 from django_idempotency.storage.base import NEVER
+from tests.integration.management.test_show_release_forget import command
 from tests.support.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
-
-from .test_support_commands import command
 
 APP = "/admin/django_idempotency/"
 LIST = f"{APP}idempotencykey/"

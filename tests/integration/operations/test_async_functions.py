@@ -144,7 +144,7 @@ def test_the_test_kit_loses_the_answer_of_an_asynchronous_call_after_it_is_sent(
 
 
 def test_the_asynchronous_view_of_the_guide_charges_once(async_rf, admin_user):
-    guide = (Path(__file__).parents[2] / "docs/how-to/async.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/how-to/async.md").read_text()
     module = {"__name__": "shop", "bank": SimpleNamespace(charge=lambda amount, key, timeout: charge(key))}
     exec(re.findall(r"```python\n(.*?)```", guide, re.DOTALL)[0], module)
 

@@ -36,7 +36,7 @@ from django_idempotency.core.policy import PolicyError
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.urls import protect
-from tests.integration.test_checks_of_endpoints import command, listed
+from tests.integration.checks.test_endpoints import command, listed
 from tests.support.recipes import run_recipe
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]

@@ -23,7 +23,7 @@ from django_idempotency.core.operations import registry
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
 from example_project.payments import tasks
-from tests.integration.test_idempotent_task import worker
+from tests.integration.tasks.test_idempotent_task import worker
 from tests.support.card_payments import CardPayer
 from tests.support.recipes import find_recipe, run_recipe
 
