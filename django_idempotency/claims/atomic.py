@@ -1,7 +1,11 @@
 """ATOMIC mode: claim, effect and seal share one transaction. A process that dies leaves nothing behind.
 
 LEASED mode shares ``TransactionalClaim`` with it: in both, the effect and the seal are in one transaction around the
-view.
+view. A claim ends in one of two methods:
+
+- ``_finish`` if there is a response. ``failures.decide`` says whether an error response is sealed or releases the key.
+  If an exception handler made that response, ``undo`` has rolled back the view's writes before the handler ran.
+- ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
 """
 
 from __future__ import annotations
@@ -35,12 +39,13 @@ from ..storage.standbys import require_replicated
 from ..storage.transaction_state import has_lost_connection, is_begun, require_commit
 from .blocks import Block
 from .claim import Claim, HandlerResult, SilenceLimit, is_rolled_back
+from .failures import Action, Facts, decide
 from .on_commit import has_new_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 
 
-_OF_LEASE = "its lease (lease=... or IDEMPOTENCY['LEASE'])"
+_LEASE_OPTION = "its lease (lease=... or IDEMPOTENCY['LEASE'])"
 
 _CAUGHT_ERROR = (
     "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
@@ -52,23 +57,11 @@ class TransactionalClaim(Claim):
     block: Block
     """The transaction of the effect and the seal."""
 
-    _had_errors = False
-    """Whether the view has met database errors other than wrong data, such as a lock that was taken."""
-
-    _has_closed_connection = False
-    """Whether the view has closed its connection, so that a retry would fail in the same way."""
-
-    _was_broken = False
-    """Whether the transaction could not commit after the view."""
-
-    _marked: frozenset[str] = frozenset()
-    """The databases that would roll back without a key, as they do after an exception in the REST framework."""
-
     def begin(self) -> None:
         self._hooks_before: dict[str, int] = {}
         for alias, block in self.transactions.blocks.items():
             self._hooks_before[alias] = len(db.hooks_of(block.connection))
-            # The claim has succeeded, so earlier errors have passed. Those of a view that calls a function still count.
+            # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
             if self.outer is None:
                 db.set_errors(block.connection, False)
 
@@ -78,35 +71,34 @@ class TransactionalClaim(Claim):
 
     def undo(self, error: BaseException | None = None) -> None:
         super().undo(error)
-        self._note_errors()
-        self._marked |= self.transactions.find_broken()
+        self._update_health()
+        self.health.marked_for_rollback |= self.transactions.find_broken()
         self.patches.is_ending = True  # The cursors of the view end with its writes.
-        if any(block.find_fault() for block in self.transactions.blocks.values()):
+        if self._find_faulty_alias():
             return  # Nothing will be sealed.
         driver = self.block.connection.connection
         try:
             self.undo_writes()
         except DatabaseFailure:
-            # The project gets the error of its handler. The broken transaction is rolled back at the end.
-            if not self.store.may_be_lost_race(error):  # That has undone them already.
+            # Do not hide the view's exception behind this one. The broken transaction is rolled back at the end.
+            if not self.store.may_be_lost_race(error):  # Galera has rolled back already.
                 logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
-        # If a ROLLBACK fails, Django connects anew. An exception handler lacks what was set, such as the tenant.
-        if self.block.connection.connection is not driver and not self._has_closed_connection:
-            self.has_lost_connection = True
+        # If a ROLLBACK fails, Django reconnects. The new connection lacks the project's settings, such as the tenant.
+        if self.block.connection.connection is not driver and not self.health.closed_by_view:
+            self.health.connection_lost = True
 
-    def _note_errors(self) -> None:
-        """Note what tells whether another attempt can succeed, before a rollback makes Django forget it."""
+    def _update_health(self) -> None:
         for block in self.transactions.blocks.values():
-            self._has_closed_connection |= db.was_closed(block.connection)
+            self.health.closed_by_view |= db.was_closed(block.connection)
             if db.had_errors(block.connection):
-                self._had_errors = True
-                self.has_lost_connection |= has_lost_connection(block.connection)
+                self.health.had_database_error = True
+                self.health.connection_lost |= has_lost_connection(block.connection)
 
     def before_rendering(self) -> None:
         broken = self.transactions.find_broken()
-        self._marked |= broken
-        self._was_broken = self.store.alias in broken
-        if self._was_broken:
+        self.health.marked_for_rollback |= broken
+        self.health.broken_by_view = self.store.alias in broken
+        if self.health.broken_by_view:
             self.undo()
 
     def _finish(self, result: HandlerResult) -> None:
@@ -123,7 +115,7 @@ class TransactionalClaim(Claim):
             try:
                 self._seal(response, durable=self.block.outermost)
             except BaseException as error:  # noqa: BLE001 - raised again
-                self._fail(error)
+                self._fail_to_seal(error)
             self._confirm(partial(self._commit, result), hooks)
         self.log_sealed(response)
         hit_failpoint("after_commit")
@@ -136,19 +128,19 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
         """
         hit_failpoint("before_release")
-        if self.is_of_driver(error):
+        if self.is_raw_driver_error(error):
             db.set_errors(self.connection, True)
         if error is not None:
-            self._note_errors()
-            # The release clears the marks, and a decorator may make a response of the error.
-            self._marked |= self.transactions.find_broken()
+            self._update_health()
+            # The release clears needs_rollback. So Django would commit if a decorator turns the error into a response.
+            self.health.marked_for_rollback |= self.transactions.find_broken()
         if self.release():
             logger.info("%s is released.", self.row.id)
             self.ended = self.ended or RequestOutcome.RELEASED
-        if self._marked:
-            self.transactions.undo_request(*self._marked)
+        if self.health.marked_for_rollback:
+            self.transactions.undo_request(*self.health.marked_for_rollback)
         hit_failpoint("after_release")
-        if self._has_closed_connection and (self.is_of_driver(error) or isinstance(error, DatabaseFailure)):
+        if self.health.closed_by_view and (self.is_raw_driver_error(error) or isinstance(error, DatabaseFailure)):
             logger.error(
                 "%s: the connection was closed inside its transaction. Call connection.close() and "
                 "close_old_connections() before the protected code, and not in it.",
@@ -171,7 +163,7 @@ class TransactionalClaim(Claim):
                 logger.error("%s: its response could not be recorded: %s at\n%s", self.row.id, cause, lines)
         raise error
 
-    def _fail(self, error: BaseException) -> NoReturn:
+    def _fail_to_seal(self, error: BaseException) -> NoReturn:
         """Release the key, because its response could not be sealed."""
         if isinstance(error, DatabaseFailure | StoreUnavailable):
             self.ended = RequestOutcome.UNAVAILABLE  # Alerts would take RELEASED for a refusal by the view.
@@ -187,42 +179,52 @@ class TransactionalClaim(Claim):
         raise error
 
     def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
-        """Return the response to seal, or None if the rules release the key."""
-        decision = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        has_failed = result.status >= 400 or result.exception is not None or self._marked or self.has_lost_connection
-        if (has_failed or decision is Decision.RELEASE) and not self._settle_failure(result, decision):
-            return None
+        """Return the response to seal, or None to release the key."""
+        rule = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
+        is_success = result.status < 400 and result.exception is None and rule is Decision.SEAL
+        if not is_success or self.health.marked_for_rollback or self.health.connection_lost:
+            facts = self._gather_facts(result, rule)
+            action = decide(facts)
+            self._carry_out(action, facts)
+            if action is Action.RELEASE:
+                return None
         response = result.record()
-        self._require_intact(result)  # Not earlier: a stream or a codec is code of the project too.
+        self._require_intact(result)  # After record(), because a stream or a codec could break the transaction.
         hit_failpoint("before_seal")
         self.stop_renewal()
         return response
 
-    def _settle_failure(self, result: HandlerResult, decision: Decision) -> bool:
-        """Return ``False`` to release the key. Otherwise, undo the writes that cannot commit with the seal."""
-        self._note_errors()
-        self.require_connection()  # A project may turn any error into a 400, which clients do not retry.
-        broken = self.transactions.find_broken()  # perhaps by the rendering
-        if result.status < 400 and result.exception is None and (broken or self._was_broken):
-            self._refuse(min(broken, default=self.store.alias))
-        # If another database can only roll back, a refusal must not commit the rest of what the view has written.
-        is_broken = bool(broken) if result.exception is None else self.store.alias in broken
-        # A release undoes the writes, and the client must not get a success that is undone.
-        is_refusal = result.status >= 400 and not result.may_have_saved
-        if not is_refusal and result.exception is None:
-            for alias, block in self.transactions.blocks.items():
-                if block.find_fault():  # Nobody can tell whether it has written.
-                    self._refuse(alias)
-        if decision is Decision.SEAL and self._had_errors and (is_refusal or result.exception is not None):
-            logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
-            decision = Decision.RELEASE
-        if decision is Decision.RELEASE and (is_refusal or is_broken or not self._has_acted()):
-            return False
-        if is_broken and not any(block.find_fault() for block in self.transactions.blocks.values()):
-            self.undo_writes()
-        if self._resets and (is_broken or self._was_broken):
-            self._resets.repeat()  # They were undone with the writes.
-        return True
+    def _gather_facts(self, result: HandlerResult, rule: Decision) -> Facts:
+        self._update_health()
+        return Facts(
+            rule=rule,
+            status=result.status,
+            raised=result.exception is not None,
+            may_have_saved=result.may_have_saved,
+            health=self.health,
+            key_alias=self.store.alias,
+            broken_aliases=self.transactions.find_broken(),
+            has_written=self._has_written,
+            has_fault=lambda: self._find_faulty_alias() is not None,
+        )
+
+    def _carry_out(self, action: Action, facts: Facts) -> None:
+        """Raise the error of ``action``, or prepare for the seal or the release that follows in ``_finish``."""
+        if action is Action.RETRY:
+            self.require_connection()
+        elif action is Action.REFUSE:
+            self._refuse(self._find_faulty_alias() or min(facts.broken_aliases, default=self.store.alias))
+        elif action is Action.RELEASE:
+            if facts.rule is Decision.SEAL:
+                logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
+        else:
+            if action is Action.UNDO_AND_SEAL:
+                self.undo_writes()
+            if self._resets and (facts.cannot_commit or self.health.broken_by_view):
+                self._resets.repeat()  # The rollback of the writes has also undone the project's RESET statements.
+
+    def _find_faulty_alias(self) -> str | None:
+        return next((alias for alias, block in self.transactions.blocks.items() if block.find_fault()), None)
 
     def _require_intact(self, result: HandlerResult) -> None:
         """Check that each transaction is the one that was opened, and can commit what the response tells the client."""
@@ -233,8 +235,8 @@ class TransactionalClaim(Claim):
                 self._refuse(alias)
 
     def _refuse(self, alias: str) -> NoReturn:
-        """Raise ``TransactionConflict`` if a session has ended, since a retry can succeed, or ``BrokenTransaction``."""
-        self._note_errors()
+        """Raise ``TransactionConflict`` if the connection was lost, and otherwise ``BrokenTransaction``."""
+        self._update_health()
         self.require_connection()
         block = self.transactions.blocks.get(alias)
         cause = (block and block.find_fault()) or _CAUGHT_ERROR
@@ -242,13 +244,13 @@ class TransactionalClaim(Claim):
         logger.error("%s: %s", self.row.id, *error.args)
         raise error
 
-    def _has_acted(self) -> bool:
+    def _has_written(self) -> bool:
         """Return ``True`` if a release would undo something that the view has done, ``False`` otherwise."""
         used = [block.connection for block in self.transactions.blocks.values()]
         # A task that waits for the COMMIT leaves no trace in the database.
         if any(has_new_hooks(each, self._hooks_before.get(each.alias, 0)) for each in used):
             return True
-        # The view may have written to another database than that of its key. One of another kind is not asked.
+        # The view may have written to other databases too. Only those of the same vendor as the key's are asked.
         vendor = self.block.connection.vendor
         asked = [each for each in used if each.vendor == vendor and not cannot_commit(each)]
         return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
@@ -279,7 +281,7 @@ class TransactionalClaim(Claim):
         # Check this before other databases commit, and before a broken savepoint is rolled back with the seal in it.
         require_commit(self.block.connection)
         self.block.release_savepoints()
-        # A wrapper of the last statements may have broken this transaction, or another one.
+        # An execute_wrapper of the project may have broken this transaction, or another one.
         require_commit(self.block.connection, is_next=False)
         if result.exception is None and (broken := self.transactions.find_broken()):
             require_commit(connections[min(broken)])
@@ -296,7 +298,7 @@ class TransactionalClaim(Claim):
             if not isinstance(error, Exception):
                 logger.warning("%s was interrupted at its COMMIT. A retry finds out its outcome.", self.row.id)
                 raise
-            self.refuse_if_outrun(error)
+            self.refuse_if_race_lost(error)
             try:
                 record = self.look_up(error)
             except OutcomeUnknown:
@@ -308,8 +310,8 @@ class TransactionalClaim(Claim):
                 return True
             if not is_rolled_back(error):
                 if record is not None:
-                    # In LEASED mode, the retry need not wait for the end of the lease. If the lost session is still
-                    # committing, this waits for it, and changes nothing.
+                    # In LEASED mode, the retry need not wait for the end of the lease. If the server is still
+                    # committing, the release waits for it, and changes nothing.
                     self.release()
                 raise OutcomeUnknown from error
             self._abandon(error)
@@ -322,7 +324,9 @@ class AtomicClaim(TransactionalClaim):
         first, savepoint = self.transactions.prepare_claim(self.block), savepoint_on(self.connection)
         if self.block.outermost:
             silence = self.row.silence
-            self.silence_limit = SilenceLimit(self.row.lease, _OF_LEASE) if silence is None else SilenceLimit(silence)
+            self.silence_limit = (
+                SilenceLimit(self.row.lease, _LEASE_OPTION) if silence is None else SilenceLimit(silence)
+            )
         answer = self.store.claim(
             self.row, watch_transaction=self.block.outermost, first=first, then=savepoint.statement
         )

@@ -45,7 +45,7 @@ from ..storage.errors import (
     is_cut_short,
     is_in_broken_transaction,
     is_lost,
-    may_follow_silence,
+    may_be_idle_timeout,
     may_hide_outage,
     sqlstate,
     transient_cause,
@@ -53,6 +53,7 @@ from ..storage.errors import (
 from ..storage.resets import Resets
 from ..storage.transaction_state import is_busy
 from .blocks import Block
+from .failures import TransactionHealth
 from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
@@ -120,9 +121,6 @@ class Claim:
     is_over = False
     """Whether its transactions have ended."""
 
-    has_lost_connection = False
-    """Whether the session has ended while the view ran. The view may send 400 then, which clients do not retry."""
-
     _resets: Resets | None = None
 
     _was_left_open = False
@@ -151,6 +149,7 @@ class Claim:
         self._arrival: RequestOutcome | None = None
         self.outer: Claim | None = None
         """The claim of the view or the function that has called this one."""
+        self.health = TransactionHealth()
         self.patches = Patches()
         self._handled_by_caller = sys.exc_info()[1]
 
@@ -207,21 +206,21 @@ class Claim:
         for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
 
-    def keep_resets(self) -> None:
+    def record_setting_resets(self) -> None:
         """Call this after the handler, if more code of the project runs before ``finish``."""
         self._resets = self._resets or Resets()
         self._resets.watch(block.connection for block in self.transactions.blocks.values())
 
-    def close_generators(self, error: BaseException | None, of_phase: Block | None = None) -> None:
+    def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
         """Close the generators of the code that has raised ``error``, if one of them is in a block or a query."""
 
         def is_open() -> bool:
-            if blocks := [of_phase] if of_phase else [*self.transactions.blocks.values()]:
+            if blocks := [phase_block] if phase_block else [*self.transactions.blocks.values()]:
                 return any(block.has_inner() for block in blocks)
             return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
         close_generators(error, self._handled_by_caller, is_open)
-        self._was_left_open = of_phase is not None and is_open()
+        self._was_left_open = phase_block is not None and is_open()
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:
         """Prepare what the handler needs, after the key is claimed. An operation that it calls finds this claim."""
@@ -269,36 +268,36 @@ class Claim:
 
     def require_connection(self, error: BaseException | None = None) -> None:
         """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
-        if self.has_lost_connection:
-            self._refuse_if_overdue(error)
+        if self.health.connection_lost:
+            self._refuse_if_idle_too_long(error)
             logger.warning(
                 "%s: the session of the database has ended, and the view went on.", self.row.id, exc_info=error
             )
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict
 
-    def find_outlasted_limit(self) -> SilenceLimit | None:
+    def find_elapsed_silence_limit(self) -> SilenceLimit | None:
         """Return the limit of this claim, or that of a caller, if the work has run for long enough to reach it."""
         limit = self.silence_limit
         if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit.seconds:
             return limit
-        return None if self.outer is None else self.outer.find_outlasted_limit()
+        return None if self.outer is None else self.outer.find_elapsed_silence_limit()
 
-    def _refuse_if_overdue(self, error: BaseException | None) -> None:
+    def _refuse_if_idle_too_long(self, error: BaseException | None) -> None:
         """:raises SilentTooLong: our own limit explains why the session has ended."""
-        if limit := self.find_outlasted_limit():
+        if limit := self.find_elapsed_silence_limit():
             reason = f"its session has ended, as it does after {limit.seconds:g} s without a statement"
             reason = f"{reason}. To allow more, raise {limit.option}"
             logger.error("%s was rolled back by the database: %s.", self.row.id, reason, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE
             raise SilentTooLong(reason) from error
 
-    def is_of_driver(self, error: BaseException | None) -> bool:
+    def is_raw_driver_error(self, error: BaseException | None) -> bool:
         """Return ``True`` for an error that Django has neither wrapped nor noted, such as one of psycopg's copy()."""
         connection: Any = connections[self.store.alias]
         return isinstance(error, connection.Database.Error)
 
-    def refuse_if_outrun(self, error: BaseException) -> None:
+    def refuse_if_race_lost(self, error: BaseException) -> None:
         """:raises InProgress: ``error`` has rolled back this attempt, and one on another node has the key."""
         if self.store.has_lost_race(self.row, error):
             self.ended = RequestOutcome.CONFLICT
@@ -306,18 +305,18 @@ class Claim:
 
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
-        self.refuse_if_outrun(error)
-        first, is_of_driver = find_first_failure(error), self.is_of_driver(error)
-        if (is_of_driver or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
-            if may_follow_silence(first):
-                self._refuse_if_overdue(error)
+        self.refuse_if_race_lost(error)
+        first, is_raw_driver_error = find_first_failure(error), self.is_raw_driver_error(error)
+        if (is_raw_driver_error or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
+            if may_be_idle_timeout(first):
+                self._refuse_if_idle_too_long(error)
             # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
             # which may run into its time limit in each retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
         # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
-        if is_of_driver or is_in_broken_transaction(error) or may_hide_outage(error):
+        if is_raw_driver_error or is_in_broken_transaction(error) or may_hide_outage(error):
             self.require_connection(error)
 
     def _end(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
@@ -336,9 +335,9 @@ class Claim:
             self.transactions.roll_back()  # A time limit may have interrupted this.
             raised = outcome_of(error)
             if isinstance(error, SilentTooLong) and self.outer is None and self._is_worth_a_retry():
-                raise self._address(TransactionConflict()) from error
+                raise self._annotate_error(TransactionConflict()) from error
             if isinstance(error, IdempotencyError):
-                self._address(error)
+                self._annotate_error(error)
             raise
         finally:
             self.is_over = True
@@ -361,7 +360,7 @@ class Claim:
         except (DatabaseFailure, TransactionConflict):
             return True
 
-    def _address(self, error: IdempotencyError) -> IdempotencyError:
+    def _annotate_error(self, error: IdempotencyError) -> IdempotencyError:
         """Return ``error`` with the id of the record, and with advice that fits the client of this claim."""
         error.record_id = self.row.id
         if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:

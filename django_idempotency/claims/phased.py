@@ -34,10 +34,10 @@ from ..core.states import Record, RecordedResponse, State
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
-from ..storage.errors import is_out_of_reach, may_follow_silence
+from ..storage.errors import is_connection_failure, may_be_idle_timeout
 from ..storage.standbys import require_replicated
 from ..storage.transaction_state import (
-    commits_by_hand,
+    is_autocommit_off,
     has_lost_connection,
     mark_beginning,
     not_left_open,
@@ -155,7 +155,7 @@ class PhasedClaim(CommittedClaim):
         try:
             return self.store.now()
         except Exception as error:
-            self.has_lost_connection |= is_out_of_reach(error)
+            self.health.connection_lost |= is_connection_failure(error)
             raise
 
     # The transaction of a phase.
@@ -197,7 +197,7 @@ class PhasedClaim(CommittedClaim):
     def _transaction(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
         """Run a step in its transaction. After an error, the record decides whether the step has failed."""
         connection = connections[self.store.alias]
-        if commits_by_hand(connection):
+        if is_autocommit_off(connection):
             raise MisusedOperation(
                 f"Autocommit was switched off on {connection.alias!r}: {what} would end without a COMMIT, and its "
                 "answer would be lost. Leave it on in an operation."
@@ -236,7 +236,7 @@ class PhasedClaim(CommittedClaim):
             if not isinstance(error, Exception):
                 raise
             if not self._has_committed(error, is_recorded):
-                self.has_lost_connection |= driver not in (None, connection.connection) and not has_closed_it
+                self.health.connection_lost |= driver not in (None, connection.connection) and not has_closed_it
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
@@ -330,7 +330,7 @@ class PhasedClaim(CommittedClaim):
             self.ended = RequestOutcome.FENCED
             raise LeaseLost
         if self._renewal is not None:
-            self._renewal.trust_again()
+            self._renewal.restart_cap()
 
     def _advance(self, progress: Progress, lease: float, stale_after: float) -> bool:
         return self.store.advance(
@@ -361,7 +361,7 @@ class PhasedClaim(CommittedClaim):
         super().abandon(error)
         if self.sealed is not None and is_failure(error):
             # A function after the operation would say that nothing was kept, and invite a retry even without a key.
-            raise self._address(OutcomeUnknown()) from error
+            raise self._annotate_error(OutcomeUnknown()) from error
 
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Return the response that the operation has sealed, or None if no operation has begun.
@@ -404,9 +404,9 @@ class PhasedClaim(CommittedClaim):
 
     def _release_or_hold(self, error: BaseException | None) -> None:
         connection = connections[self.store.alias]
-        self.has_lost_connection |= db.had_errors(connection) and has_lost_connection(connection)
+        self.health.connection_lost |= db.had_errors(connection) and has_lost_connection(connection)
         # At the end of an atomic() block, Django replaces a lost connection, and forgets its errors.
-        self.has_lost_connection |= getattr(self._driver, "broken", False)
+        self.health.connection_lost |= getattr(self._driver, "broken", False)
         hit_failpoint("before_release")
         record = self._try_release(error or UnfinishedOperation())
         hit_failpoint("after_release")
@@ -449,8 +449,8 @@ class PhasedClaim(CommittedClaim):
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
         """Return why no attempt should follow, if our own limit has ended a phase after so many ``attempts``."""
-        limit = self.find_outlasted_limit()
-        if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_follow_silence, with_causes(error))):
+        limit = self.find_elapsed_silence_limit()
+        if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None
         return NeedsReview(f"a phase may go only {limit.seconds:g} s without a statement; raise {limit.option}")
 
@@ -460,8 +460,8 @@ class PhasedClaim(CommittedClaim):
         if definition is None:
             return 0.0
         # If the view has refused this retry before the operation, it will refuse the next one too.
-        is_in_vain = not self._has_run or wait_for_sweeper(definition, record) > 0
-        return definition.time_for_sweeper.total_seconds() if is_in_vain else 0.0
+        is_retry_useless = not self._has_run or wait_for_sweeper(definition, record) > 0
+        return definition.time_for_sweeper.total_seconds() if is_retry_useless else 0.0
 
     def _try_release(self, reason: BaseException) -> Record | None:
         """Release the key, or return the record if an operation has begun under it.
@@ -491,8 +491,8 @@ class PhasedClaim(CommittedClaim):
         :param sweep_after: seconds until a sweeper may take over. None if only a person can decide.
         :param end_lease: the next request with the key may take over at once.
         """
-        of_call = self.doubt.__cause__ if isinstance(self.doubt, UnansweredCall | UnexecutedCall) else None
-        logger.error("%s is held: %s", self.row.id, reason, exc_info=cause or of_call)
+        call_error = self.doubt.__cause__ if isinstance(self.doubt, UnansweredCall | UnexecutedCall) else None
+        logger.error("%s is held: %s", self.row.id, reason, exc_info=cause or call_error)
         self.ended = RequestOutcome.HELD
         self.stop_renewal()
         try:

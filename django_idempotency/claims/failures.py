@@ -1,0 +1,134 @@
+"""Decide what becomes of a key and of the view's writes after anything but a plain success, in ATOMIC and LEASED mode.
+
+This module only decides. ``atomic.py`` gathers the facts and carries the decision out. An exception that nobody turns
+into a response does not come here, because it always releases the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from ..core.outcome_rules import Decision
+
+
+class Action(Enum):
+    SEAL = auto()
+    """Record the response, and commit it with the writes. If the view raised, its writes were undone at that moment."""
+
+    UNDO_AND_SEAL = auto()
+    """Roll the writes back, because they cannot commit, and record the error response without them."""
+
+    RELEASE = auto()
+    """Roll back, and send the response without recording it. A retry runs the view again."""
+
+    REFUSE = auto()
+    """Roll back, and send 500 instead of the response. The view has a bug, which a retry would meet again."""
+
+    RETRY = auto()
+    """Roll back, and send 503 instead of the response, so that the client tries again."""
+
+
+@dataclass
+class TransactionHealth:
+    """What has gone wrong with the transactions of a claim. Update it before a rollback makes Django forget."""
+
+    had_database_error: bool = False
+    """A query has failed for another reason than its data, such as a lock time-out."""
+
+    connection_lost: bool = False
+    """The server or the network has ended the connection."""
+
+    closed_by_view: bool = False
+    """The view has closed its own connection, so a retry would fail in the same way."""
+
+    broken_by_view: bool = False
+    """The view left the key's transaction unable to commit, so its writes were undone before the rendering."""
+
+    marked_for_rollback: frozenset[str] = frozenset()
+    """The aliases that Django would roll back without a key, as it does after an exception in the REST framework."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    """What is known once the view has its response."""
+
+    rule: Decision
+    """What the outcome rules of the policy say about the response."""
+
+    status: int
+
+    raised: bool
+    """An exception handler made the response from an exception of the view."""
+
+    may_have_saved: bool
+    """The response is a page with form errors, which may also tell the user that something was saved."""
+
+    health: TransactionHealth
+
+    key_alias: str
+
+    broken_aliases: set[str]
+    """The databases whose transaction can only roll back now."""
+
+    has_written: Callable[[], bool]
+    """Whether a rollback would lose a write or an ``on_commit`` hook. It is a function, because it sends a query."""
+
+    has_fault: Callable[[], bool]
+    """Whether the view has ended a transaction by hand or left a block open: see ``Block.find_fault``.
+
+    It is a function, because a fault that is found is final, and a streamed response may still close its block.
+    """
+
+    @property
+    def is_success(self) -> bool:
+        return self.status < 400 and not self.raised
+
+    @property
+    def is_error(self) -> bool:
+        """The response tells the client that the request has failed, so a rollback does not contradict it."""
+        return self.status >= 400 and not self.may_have_saved
+
+    @property
+    def cannot_commit(self) -> bool:
+        # After an exception, the REST framework marks the other databases for rollback. That does not hinder the seal.
+        return self.key_alias in self.broken_aliases if self.raised else bool(self.broken_aliases)
+
+
+def decide(facts: Facts) -> Action:
+    """Return the action of the first rule that applies. Before any seal, the transactions are checked once more."""
+    # The view may have turned the outage into a 400, which clients do not retry.
+    if facts.health.connection_lost:
+        return Action.RETRY
+
+    # The client must not hear of writes that are rolled back.
+    if _reports_lost_writes(facts):
+        return Action.REFUSE
+
+    # A 5xx, a temporary client error such as 429, or an error that the database may have caused.
+    if _may_succeed_later(facts) and _is_safe_to_roll_back(facts):
+        return Action.RELEASE
+
+    # A final error in a broken transaction, such as a 409 after the view has caught an IntegrityError.
+    if facts.cannot_commit and not facts.has_fault():
+        return Action.UNDO_AND_SEAL
+
+    # A final error such as 402, or a response that may report what the view has written.
+    return Action.SEAL
+
+
+def _reports_lost_writes(facts: Facts) -> bool:
+    if facts.is_error or facts.raised:
+        return False
+    is_broken = facts.cannot_commit or facts.health.broken_by_view
+    return (facts.is_success and is_broken) or facts.has_fault()
+
+
+def _may_succeed_later(facts: Facts) -> bool:
+    failed_after_database_error = facts.health.had_database_error and (facts.is_error or facts.raised)
+    return facts.rule is Decision.RELEASE or failed_after_database_error
+
+
+def _is_safe_to_roll_back(facts: Facts) -> bool:
+    return facts.is_error or facts.cannot_commit or not facts.has_written()
