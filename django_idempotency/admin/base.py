@@ -20,7 +20,7 @@ from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN, find_state
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
-from ..storage.errors import is_out_of_reach, sqlstate
+from ..storage.errors import is_connection_failure, sqlstate
 from ..storage.schema import is_missing
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ def _is_copied(user: Any, users: Any) -> bool:
 
 def is_unreadable(error: DatabaseFailure) -> bool:
     """Return `True` if the database does not answer, or a table is missing, locked or forbidden."""
-    return is_out_of_reach(error) or is_missing(error) or sqlstate(error) in ("55P03", "42501")
+    return is_connection_failure(error) or is_missing(error) or sqlstate(error) in ("55P03", "42501")
 
 
 def _is_in_schema_of_tenant() -> bool:

@@ -1,5 +1,8 @@
 """Claim the key of a request, and seal or release it after the handler.
 
-``claim.claim_key()`` returns the recorded response, or a claim that this request owns. Each mode has a class of claims
-(``atomic``, ``leased``, ``phased``), which decides what shares a transaction. Nothing here knows HTTP.
+``claiming.claim_key()`` returns the recorded response, or a claim that this request owns. Each mode has its own
+``Claim`` subclass (in ``atomic``, ``leased`` and ``phased``), which decides what shares a transaction.
+
+The *handler* is the protected view or function, and *project code* is any code of the Django project that uses this
+package. Nothing here depends on HTTP.
 """

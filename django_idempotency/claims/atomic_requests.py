@@ -1,7 +1,7 @@
 """Use the transactions that Django opens around a view for ATOMIC_REQUESTS, on one database or on several.
 
-Django ends them after the view, and a recorded response could be rolled back after it was sent. So a claim ends them
-with its seal, and Django gets empty ones to end.
+Django would end them only after the view, when a response that is already recorded could still be rolled back. So the
+claim commits them together with its seal, and then opens empty blocks for Django to exit.
 """
 
 from __future__ import annotations
@@ -25,27 +25,27 @@ from ..storage.transaction_state import (
     require_same_transaction,
 )
 from .blocks import Block, explain_autocommit, refuse_outer_block
-from .on_commit import let_hooks_wait
+from .on_commit import defer_hooks
 from .transactions import RequestTransactions
 
 
 class AtomicRequests(RequestTransactions):
-    """:param of_django: the block around the view for each alias, or None if it is not the only one."""
+    """:param request_atomics: Django's block around the view for each alias, or None if others are open too."""
 
     def __init__(
-        self, of_django: Mapping[str, transaction.Atomic | None], on_reopen: Callable[[], None] | None
+        self, request_atomics: Mapping[str, transaction.Atomic | None], on_reopen: Callable[[], None] | None
     ) -> None:
         super().__init__(on_reopen)
-        self._of_django = of_django
+        self._request_atomics = request_atomics
 
     def open(self, but: str | None = None) -> None:
-        # Go on if a database has gone away. Otherwise, an exception handler writes to the others in autocommit.
+        # Open the rest even if one database is down. Otherwise, an exception handler would write to them in autocommit.
         with ExitStack() as stack:
-            for alias in reversed([each for each in self._of_django if each != but]):
+            for alias in reversed([each for each in self._request_atomics if each != but]):
                 stack.callback(self.open_block, connections[alias])
 
     def open_block(self, connection: BaseDatabaseWrapper) -> Block:
-        atomic = self._of_django.get(connection.alias)
+        atomic = self._request_atomics.get(connection.alias)
         if atomic is None or connection.alias in self.blocks:
             return super().open_block(connection)
         if not self.only_request_atomic_is_open(connection):
@@ -57,15 +57,16 @@ class AtomicRequests(RequestTransactions):
         return block
 
     def prepare_claim(self, block: Block | None) -> str | None:
-        """Set a savepoint in each transaction that the project has used before the claim, such as to count wrong PINs.
+        """Set a savepoint in each transaction that the project has used before the claim.
 
-        If the claim is rolled back, that stays. A database without savepoints, such as MongoDB, is left out.
+        Those earlier writes, such as a count of wrong PINs, then survive a rollback of the claim. Databases without
+        savepoints, such as MongoDB, are skipped.
         """
         statement = None
         for alias, each in self.blocks.items():
             connection = each.connection
             mark_beginning(connection)
-            if alias in self._of_django and connection.features.uses_savepoints and is_used(connection):
+            if alias in self._request_atomics and connection.features.uses_savepoints and is_used(connection):
                 each.pre_claim_savepoint = SentSavepoint(connection)
                 if each is block and is_begun(connection) and db.supports_multiple_statements(connection):
                     statement = each.pre_claim_savepoint.statement
@@ -83,7 +84,7 @@ class AtomicRequests(RequestTransactions):
             if self.blocks and self.on_reopen is not None:
                 self.on_reopen()
         finally:
-            # Another database may have gone away. A transaction that stays open would break all later requests.
+            # Even if another database is down, ours must be ended later. Left open, it would break all later requests.
             self.blocks[alias] = ours
 
     def commit(self, last: str | None = None) -> None:
@@ -93,27 +94,27 @@ class AtomicRequests(RequestTransactions):
             for connection in (*earlier[:-1], connections[last]):
                 check_constraints(connection)
             for block in self.blocks.values():
-                block.release_savepoints()  # MariaDB can be asked only then whether it has rolled back anything.
+                block.release_savepoints()  # First, or the check below cannot detect a rollback on MariaDB.
                 if not db.cannot_commit(block.connection):
                     require_same_transaction(block.connection)
             for connection in earlier:
-                let_hooks_wait(connection, connections[last])
+                defer_hooks(connection, connections[last])
         super().commit(last)
 
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:
         alias = connection.alias
-        return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._of_django.get(alias)]
+        return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._request_atomics.get(alias)]
 
     def undo_request(self, *aliases: str) -> None:
-        for alias in aliases or self._of_django:
+        for alias in aliases or self._request_atomics:
             if self.only_request_atomic_is_open(connections[alias]):
-                self.blocks[alias] = Block(connections[alias], self._of_django[alias])
+                self.blocks[alias] = Block(connections[alias], self._request_atomics[alias])
         self.roll_back()
-        for alias in self._of_django.keys() & current().DATABASES:
+        for alias in self._request_atomics.keys() & current().DATABASES:
             drop_if_read_only(connections[alias])
 
-    def give_back(self) -> None:
-        for alias, atomic in self._of_django.items():
+    def restore_request_atomics(self) -> None:
+        for alias, atomic in self._request_atomics.items():
             if atomic is not None and atomic not in db.find_blocks(connections[alias]):
                 _enter_again(atomic, connections[alias])
 
@@ -121,7 +122,7 @@ class AtomicRequests(RequestTransactions):
 def _enter_again(atomic: transaction.Atomic, connection: BaseDatabaseWrapper) -> None:
     """Open a block in place of one that has ended. The view has run, so no error may replace its response."""
     close_if_left_open(connection)
-    for _ in range(2):  # The session may have ended meanwhile.
+    for _ in range(2):  # The connection may have been lost meanwhile.
         try:
             atomic.__enter__()
         except DatabaseFailure:

@@ -1,7 +1,7 @@
-"""The transaction of a claim on one database, and the rule that it must meet before anything is recorded in it.
+"""A claim's ``atomic()`` block on one database, and the check that project code has left it intact.
 
-It must be the one that was opened: the same connection of Django and of the driver, with the same blocks. Otherwise it
-is rolled back, and its connection is discarded. Nothing is repaired.
+A response may be recorded only in the transaction that the claim opened: on the same Django connection and driver
+connection, with the same nesting of blocks. Otherwise, the transaction is rolled back and the connection is discarded.
 """
 
 from __future__ import annotations
@@ -27,14 +27,17 @@ from ..storage.transaction_state import (
 class Block:
     """An ``atomic()`` block that only ``commit`` and ``roll_back`` can end.
 
-    :param atomic: the innermost open block, to take over. Without one, a new one begins.
+    :param atomic: the innermost open block, to use instead of entering a new one.
     """
 
     savepoint: Savepoint | None = None
     """The savepoint after the claim, if the claim is in this transaction."""
 
     pre_claim_savepoint: SentSavepoint | None = None
-    """The savepoint after what the project has done before the claim. ``roll_back`` leaves that to Django."""
+    """With ATOMIC_REQUESTS, the savepoint between the project's earlier writes and the claim.
+
+    ``roll_back()`` stops there, and leaves it to Django to commit or roll back those writes.
+    """
 
     fault: str | None = None
 
@@ -48,28 +51,28 @@ class Block:
         """Whether the block ends with a COMMIT. Within a TestCase, it ends with a savepoint."""
 
     def find_fault(self) -> str | None:
-        """Return why this is not the transaction that was opened, or None. A fault that was found stays."""
+        """Return why this is not the transaction that was opened, or None. Once found, a fault is remembered."""
         connection = self.connection
         if connections[connection.alias] is not connection or connection.connection not in (self.driver, None):
             self.fault = "its connection was replaced, as when an event loop starts in the thread"
-        elif not db.is_as_left(connection, self._expected):
+        elif not db.matches_nesting(connection, self._expected):
             left_open = "an atomic() block or a query is still open, perhaps in a generator; read that to its end"
             self.fault = left_open if self.has_inner() else "its atomic() block was ended by hand"
         return self.fault
 
     def has_inner(self) -> bool:
-        """Return ``True`` if a block or a query of the project is open, ``False`` otherwise."""
+        """Return ``True`` if project code has left a nested ``atomic()`` block or a query open."""
         return db.count_blocks(self.connection) > len(self._expected.blocks) or is_busy(self.connection)
 
     def move(self, step: Callable[[], None]) -> None:
-        """Enter, undo or leave a savepoint of our own by ``step``. That is no fault."""
+        """Call ``step``, which enters, undoes or leaves one of our savepoints, and expect the new nesting."""
         try:
             step()
         finally:
             self._expected = db.read_nesting(self.connection)
 
     def release_savepoints(self) -> None:
-        """:raises BrokenTransaction: MariaDB has rolled back the transaction, or a wrapper of the seal misused it."""
+        """:raises BrokenTransaction: MariaDB has rolled back the transaction, or an execute wrapper broke it."""
         if fault := self.find_fault():
             raise BrokenTransaction(fault)
         for each in (self.savepoint, self.pre_claim_savepoint):
@@ -98,12 +101,12 @@ class Block:
 
     def _discard(self) -> None:
         ours, present = self.connection, connections[self.connection.alias]
-        connections[ours.alias] = ours  # Django ends a block on the connection that it finds there.
+        connections[ours.alias] = ours  # Atomic.__exit__() looks up the connection by its alias.
         try:
             self._exit(db.ROLL_BACK)
         finally:
-            connections[ours.alias] = present  # The project may have left the database of a tenant on purpose.
-            if self.outermost or present is not ours:  # Otherwise, a caller goes on from its savepoint.
+            connections[ours.alias] = present  # The project may have switched tenant databases on purpose.
+            if self.outermost or present is not ours:  # Otherwise, the caller's transaction still needs it.
                 ours.close()
 
     def _exit(self, how: tuple[Any, Any, None]) -> None:
@@ -111,7 +114,8 @@ class Block:
             db.rewind(self.connection, self._opened)
             self.atomic.__exit__(*how)
         except BaseException:
-            if self.atomic in db.find_blocks(self.connection):  # A wrapper or a time limit came in between.
+            # An execute wrapper or a worker timeout raised before the block was exited.
+            if self.atomic in db.find_blocks(self.connection):
                 db.rewind(self.connection, self._opened)
                 self.atomic.__exit__(*db.ROLL_BACK)
             close_if_left_open(self.connection)

@@ -68,8 +68,8 @@ class HandlerResult:
     :param exception: the exception that the response was made from, if any.
     :param judged_as: a status that decides instead of ``status`` whether the response is recorded.
     :param discard: closes the streams and files of the response. It is called if the response is not sent.
-    :param may_have_saved: the client gets a success, whatever ``status`` says: its page may show errors, and what was
-        saved.
+    :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
+        may also tell the user that something was saved.
     """
 
     status: int
@@ -103,7 +103,7 @@ class Reporter:
 
 @dataclass
 class SilenceLimit:
-    """How long a transaction may go without a statement, and the option that says so."""
+    """How long a transaction may stay idle, sending no statement, and the option to name in the error message."""
 
     seconds: float
     option: str = "IDEMPOTENCY['RENEWAL_CAP']"
@@ -124,10 +124,10 @@ class Claim:
     _resets: Resets | None = None
 
     _was_left_open = False
-    """Whether the generator of a failed phase is still there. Its operation keeps it until the error has left that."""
+    """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
 
     silence_limit: SilenceLimit | None = None
-    """None unless this claim has asked the database to watch over a transaction."""
+    """The idle timeout that this claim has set on its transaction, if any."""
 
     def __init__(
         self,
@@ -143,7 +143,7 @@ class Claim:
         self.policy = policy
         self.transactions = transactions
         self.after_end: list[Callable[[], None]] = []
-        """They are called when the transactions of the claim have ended, with any outcome."""
+        """Callbacks to run when the claim's transactions have ended, whatever the outcome."""
         self._began = monotonic()
         self._reporter = reporter
         self._arrival: RequestOutcome | None = None
@@ -156,7 +156,7 @@ class Claim:
     # Each mode defines these.
 
     def try_claim(self) -> ClaimAnswer:
-        """Claim the key, or return the record that is in the way."""
+        """Claim the key, or return the record that already exists for it."""
         raise NotImplementedError
 
     def take_over(self, record: Record) -> bool:
@@ -165,15 +165,14 @@ class Claim:
 
     @property
     def least_steps(self) -> int:
-        """How many steps the record must have. Only an operation has any."""
+        """The minimum number of steps that the stored record must have. Only operations have steps."""
         return 0
 
     def begin(self) -> None:
         """Prepare the transaction of the effect, after the key is claimed and before the handler runs."""
 
     def undo(self, error: BaseException | None = None) -> None:
-        """Undo what a handler that raised an exception has written, so that the exception handler can use the
-        transaction."""
+        """Undo the writes of a view that raised, so that the exception handler can use the transaction."""
         self.close_generators(error)
 
     def before_rendering(self) -> None:
@@ -202,17 +201,23 @@ class Claim:
     # All modes share these.
 
     def guard_connections(self) -> None:
-        """Call this before the claim: some engines connect anew when a statement finds that its session has ended."""
+        """Prevent reconnecting inside a transaction. Call this before claiming the key.
+
+        Some database backends silently reconnect when a query fails, which would lose the writes made so far.
+        """
         for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
 
     def record_setting_resets(self) -> None:
-        """Call this after the handler, if more code of the project runs before ``finish``."""
+        """Record statements such as ``RESET ROLE`` from now on, so that they can be repeated after a rollback.
+
+        Call this after the handler if more project code runs before ``finish()``. See ``storage.resets``.
+        """
         self._resets = self._resets or Resets()
         self._resets.watch(block.connection for block in self.transactions.blocks.values())
 
     def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
-        """Close the generators of the code that has raised ``error``, if one of them is in a block or a query."""
+        """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
 
         def is_open() -> bool:
             if blocks := [phase_block] if phase_block else [*self.transactions.blocks.values()]:
@@ -223,7 +228,7 @@ class Claim:
         self._was_left_open = phase_block is not None and is_open()
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:
-        """Prepare what the handler needs, after the key is claimed. An operation that it calls finds this claim."""
+        """Make this the current claim, so that operations can find it, and prepare the handler's transaction."""
         self.outer = find_current_claim()
         current_claim.set(self)
         shield_coroutines()
@@ -240,7 +245,7 @@ class Claim:
             if find_current_claim() is self:
                 self.abandon()
             elif connections[self.store.alias].connection is not None and is_cut_short(error):
-                # The claim may be committed without an answer. Its key would stay taken until the lease ends.
+                # The claim may have committed before the error. Its key would then stay taken until the lease expires.
                 self.release()
             else:
                 self.transactions.roll_back()
@@ -267,7 +272,7 @@ class Claim:
         self._end(partial(self._abandon, error))
 
     def require_connection(self, error: BaseException | None = None) -> None:
-        """:raises TransactionConflict: the session of the database has ended. The log has the ``error`` of the view."""
+        """:raises TransactionConflict: the connection was lost while the view ran. Its ``error`` is logged."""
         if self.health.connection_lost:
             self._refuse_if_idle_too_long(error)
             logger.warning(
@@ -277,14 +282,14 @@ class Claim:
             raise TransactionConflict
 
     def find_elapsed_silence_limit(self) -> SilenceLimit | None:
-        """Return the limit of this claim, or that of a caller, if the work has run for long enough to reach it."""
+        """Return the idle timeout of this claim or an outer one, if enough time has passed for it to have fired."""
         limit = self.silence_limit
         if limit is not None and self.store.limits_silence and monotonic() - self._began >= limit.seconds:
             return limit
         return None if self.outer is None else self.outer.find_elapsed_silence_limit()
 
     def _refuse_if_idle_too_long(self, error: BaseException | None) -> None:
-        """:raises SilentTooLong: our own limit explains why the session has ended."""
+        """:raises SilentTooLong: the connection was probably closed by the idle timeout that we set."""
         if limit := self.find_elapsed_silence_limit():
             reason = f"its session has ended, as it does after {limit.seconds:g} s without a statement"
             reason = f"{reason}. To allow more, raise {limit.option}"
@@ -293,37 +298,38 @@ class Claim:
             raise SilentTooLong(reason) from error
 
     def is_raw_driver_error(self, error: BaseException | None) -> bool:
-        """Return ``True`` for an error that Django has neither wrapped nor noted, such as one of psycopg's copy()."""
+        """Return ``True`` for a driver's exception that bypassed Django's wrapping, as in psycopg's ``copy()``."""
         connection: Any = connections[self.store.alias]
         return isinstance(error, connection.Database.Error)
 
     def refuse_if_race_lost(self, error: BaseException) -> None:
-        """:raises InProgress: ``error`` has rolled back this attempt, and one on another node has the key."""
+        """:raises InProgress: ``error`` means that a request on another Galera node won the race for the key."""
         if self.store.has_lost_race(self.row, error):
             self.ended = RequestOutcome.CONFLICT
             raise InProgress from error
 
     def refuse_if_transient(self, error: BaseException) -> None:
-        """:raises TransactionConflict: a retry can succeed, although ``error`` left the view."""
+        """:raises TransactionConflict: the view raised a temporary database error, so a retry can succeed."""
         self.refuse_if_race_lost(error)
         first, is_raw_driver_error = find_first_failure(error), self.is_raw_driver_error(error)
         if (is_raw_driver_error or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
             if may_be_idle_timeout(first):
                 self._refuse_if_idle_too_long(error)
-            # An error tracker would have got the exception of an unprotected view. Its traceback shows the statement,
-            # which may run into its time limit in each retry.
+            # The exception becomes a 503, so log it for error trackers. Its traceback shows the query, which may time
+            # out again in every retry.
             logger.error("%s was rolled back by the database: %s.", self.row.id, why, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE
             raise TransactionConflict from error
-        # Only after these errors. A 503 would hide one that ends each session, such as a row that is too large.
+        # These errors can be symptoms of a lost connection. Others propagate, because a 503 would hide a bug that kills
+        # the connection every time, such as a row that is too large.
         if is_raw_driver_error or is_in_broken_transaction(error) or may_hide_outage(error):
             self.require_connection(error)
 
     def _end(self, how: Callable[[], RecordedResponse | None]) -> RecordedResponse | None:
-        """End the transactions by ``how``, and then report the outcomes of the request.
+        """Call ``how`` to end the transactions, and then report the outcomes of the request.
 
-        The claim is still the current one, because code of the project runs here: streams that the response has, and
-        hooks of ``on_commit``. A router sends their queries to the same database as those of the view.
+        The claim stays current meanwhile, because project code still runs: streaming responses and ``on_commit`` hooks.
+        A database router must send their queries to the same database as the view's.
         """
         raised = None
         try:
@@ -332,7 +338,7 @@ class Claim:
                 self._resets.stop_watching()
             return how()
         except BaseException as error:
-            self.transactions.roll_back()  # A time limit may have interrupted this.
+            self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
             raised = outcome_of(error)
             if isinstance(error, SilentTooLong) and self.outer is None and self._is_worth_a_retry():
                 raise self._annotate_error(TransactionConflict()) from error
@@ -361,7 +367,7 @@ class Claim:
             return True
 
     def _annotate_error(self, error: IdempotencyError) -> IdempotencyError:
-        """Return ``error`` with the id of the record, and with advice that fits the client of this claim."""
+        """Add the record's id to ``error``, and advise against a retry if no key protects the request."""
         error.record_id = self.row.id
         if isinstance(error, OutcomeUnknown | LeaseLost) and self._arrival in _WITHOUT_KEY:
             # A sweeper may finish this operation, and a retry would begin another one.
@@ -372,7 +378,7 @@ class Claim:
         """Record the response in the open transaction. The caller commits it, or rolls back after an error.
 
         :raises LeaseLost: another attempt owns the key now, or the database has lost a commit.
-        :raises StoreUnavailable: no partition takes the record.
+        :raises StoreUnavailable: there is no partition for the record's expiry time.
         """
         hit_failpoint("before_seal")
         self.stop_renewal()
@@ -423,7 +429,8 @@ class Claim:
             raise OutcomeUnknown from error
         try:
             record = repeat_if_broken(connection, lambda: self.store.find(self.row.id))
-        except (DatabaseFailure, TransactionConflict, StoreUnavailable):  # The last two would deny any effect.
+        # The last two would tell the client that nothing took effect, which is not known here.
+        except (DatabaseFailure, TransactionConflict, StoreUnavailable):
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
             if not self._may_be_taken_over(error):

@@ -36,7 +36,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_connections
-from ..storage.errors import error_class, is_in_broken_transaction, is_out_of_reach, may_pass
+from ..storage.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
 from ..storage.transaction_state import is_used
@@ -63,7 +63,7 @@ class KeyedRequest:
     :param content: what a retry with the same key must repeat.
     :param age: seconds since the client first sent the request, if it says so.
     :param counted_as: the outcome to report if the request runs, instead of NEW.
-    :param origin: the request as a view gets it. The rules of an earlier scheme may need more than ``content``.
+    :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
     :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
         what is recorded.
     """
@@ -79,7 +79,7 @@ class KeyedRequest:
 
     @property
     def present_age(self) -> float:
-        """Its age now, or 0. While it waited, such as for a connection, the record of its key may have expired."""
+        """The age including time spent waiting here, during which the record may have expired. 0 if unknown."""
         return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
 
 
@@ -108,10 +108,11 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         if replay is not None and not _is_inside_claim(attempt):
             require_replicated(attempt.connection)
     except BaseException as error:
-        is_of_project = transactions.has_project_failed or is_in_broken_transaction(error)
-        if isinstance(error, DatabaseFailure) and not is_of_project:
-            attempt.give_up(without_arguments(error))  # A guessed secret could be tested against the fingerprint.
-            drop_after(error, connections[alias])  # A consumer of messages has no request that would do so.
+        is_project_error = transactions.has_project_failed or is_in_broken_transaction(error)
+        if isinstance(error, DatabaseFailure) and not is_project_error:
+            # Keep the fingerprint out of error reports: it could be used to guess a secret in the request.
+            attempt.give_up(without_arguments(error))
+            drop_after(error, connections[alias])  # Outside a request, as in a task, Django would not close it.
             refusal = InProgress() if attempt.store.has_lost_race(row, error) else StoreUnavailable(error_class(error))
             if isinstance(refusal, StoreUnavailable):
                 _log_outage(alias, error)
@@ -164,8 +165,8 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
     It is created in a transaction of its own, so that other requests that need it do not wait for this view.
 
     :returns: the recorded response, if there is one and the partition could not be created. A replay needs none.
-    :raises StoreUnavailable: it could not be created. Or the project had begun a transaction, with locks and settings
-        that the view needs, and that are gone now.
+    :raises StoreUnavailable: the partition could not be created, or creating it meant rolling back a transaction whose
+        locks and settings the view needs.
     """
     store, retention = attempt.store, attempt.policy.retention
     if not store.partitioned:
@@ -176,7 +177,7 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
         attempt.transactions.open_block(attempt.connection)
     if coverage.is_covered(store.alias, retention):
         return None
-    attempt.transactions.roll_back_to_go_on()
+    attempt.transactions.roll_back_keeping_connections()
     try:
         coverage.make_in_emergency(store.alias, retention, has_caller=attempt.transactions.has_caller)
     except StoreUnavailable:
@@ -190,9 +191,9 @@ def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
 
 
 def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
-    """Return the recorded response, or None. Not by a claim, which would take the key if its record has expired."""
+    """Look up the recorded response without claiming, because a claim would take the key of an expired record."""
     store, row = attempt.store, attempt.row
-    store.now()  # No claim has told whether there is a standby.
+    store.now()  # This also finds out whether there is a standby, as a claim normally does.
     is_kept = IdempotencyKey.objects.using(store.alias).filter(pk=row.id, expires_at__gt=Now()).exists()
     record = store.find(row.id) if is_kept else None
     return None if record is None else _read_replay(record, attempt, request)
@@ -261,7 +262,7 @@ def _decide_arrival(request: KeyedRequest, policy: ResolvedPolicy, taken_over: R
 
 @contextmanager
 def outage_reported() -> Iterator[None]:
-    """Look up in this block what belongs to a key, such as its principal.
+    """Report database outages during the queries that precede a claim, such as loading the user.
 
     :raises StoreUnavailable: the database is down.
     """
@@ -274,7 +275,7 @@ def outage_reported() -> Iterator[None]:
 
 def refuse_outage(error: DatabaseFailure) -> None:
     """:raises StoreUnavailable: ``error`` says that the database is down."""
-    if is_out_of_reach(error):
+    if is_connection_failure(error):
         drop_lost_connections()
         raise report_outage(error) from error
 
@@ -290,8 +291,8 @@ def _log_outage(alias: str, error: Exception) -> None:
     if is_missing(error):
         # Only the first line, which names what is missing. The next ones quote the statement.
         cause, advice = f"{cause}: {error}".splitlines()[0], explain_schema(connections[alias])
-    # Only the message says why there is no session, or that MariaDB or SQLite is locked. Others may quote a row.
-    elif is_out_of_reach(error) or (cause.startswith("OperationalError") and may_pass(error)):
+    # Log the message only for connection and lock errors, where it gives the reason. Other messages may quote a row.
+    elif is_connection_failure(error) or (cause.startswith("OperationalError") and is_temporary(error)):
         cause = f"{cause}: {error}"
     logger.error("Keys cannot be kept on %r: %s. %s", alias, cause, advice)
 
@@ -355,7 +356,7 @@ def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:
 
     :raises InProgress: its lease has not expired.
     :raises Held: the claim needs review.
-    :raises ImproperlyConfigured: it is that of the caller.
+    :raises ImproperlyConfigured: the claim belongs to a caller of this function.
     """
     if record.mode is IdempotencyMode.ATOMIC:
         caller = find_current_claim()
@@ -367,7 +368,8 @@ def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:
         logger.error("%s: an ATOMIC claim was committed without an outcome. It needs review.", record.id)
         raise Held
     if record.lease_left is not None and record.lease_left > 0:
-        # Pauses double, so the client has its answer within twice the time of the work, and after few requests.
+        # Waiting for as long as the claim has existed doubles the pause with each retry. The client needs few requests,
+        # and has its response within twice the time that the work takes.
         pause = max(1.0, record.age)
         raise InProgress(min(pause, record.lease_left, policy.longest_pause))
 
@@ -385,7 +387,7 @@ def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> No
     if policy.mode is not IdempotencyMode.PHASED or definition is None:
         raise Held
     if record.needs_review:
-        raise Held  # A person may be booking by hand what this request would book again.
+        raise Held  # An operator may be doing by hand what this request would do again.
     wait = wait_for_sweeper(definition, record)
     if (call := record.progress.awaited_call) is not None:
         is_known = call.system in definition.systems

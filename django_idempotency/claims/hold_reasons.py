@@ -10,7 +10,7 @@ from ..storage.errors import error_class
 
 
 class MisusedOperation(LoggableError, ImproperlyConfigured):
-    """An operation, or the view around it, has a mistake."""
+    """An operation, or the view around it, has a programming error."""
 
 
 class UnansweredCall(LoggableError):
@@ -22,7 +22,7 @@ class UnansweredCall(LoggableError):
 
 
 class UnexecutedCall(LoggableError):
-    """A call of which no attempt was executed. The next one is due after ``backoff`` seconds."""
+    """A call that the other system has never executed. The next attempt is due after ``backoff`` seconds."""
 
     def __init__(self, step: str, error: Exception, backoff: float) -> None:
         super().__init__(f"the call {step!r} was not executed, and will be tried again")
@@ -30,7 +30,7 @@ class UnexecutedCall(LoggableError):
 
 
 class NotKnownYet(LoggableError):
-    """The other system cannot tell yet what became of a call. Its retention limits for how long it is asked."""
+    """The other system cannot tell yet what became of a call. It is asked again until its retention ends."""
 
 
 class UnconfirmedCommit(LoggableError):

@@ -43,7 +43,7 @@ class CommittedClaim(Claim):
         refuse_outer_block(self.connection)
 
     def _refuse_broken_outer_transaction(self) -> NoReturn:
-        """Fail the request: writes in front of the view, such as the use of a one-time code, cannot commit."""
+        """Fail the request: writes made before the view, such as the use of a one-time code, cannot commit."""
         used = [block.connection for block in self.transactions.blocks.values()]
         if any(db.was_closed(each) or has_lost_connection(each) for each in used):
             raise StoreUnavailable("the connection was lost")
@@ -54,25 +54,25 @@ class CommittedClaim(Claim):
         )
         raise BrokenTransaction
 
-    def start_renewal(self, session: int | None = None) -> None:
+    def start_renewal(self, backend_pid: int | None = None) -> None:
         """Renew the lease in the background, until ``stop_renewal``.
 
-        :param session: the session in which the transaction of the effect is open, if it is.
+        :param backend_pid: the server process that runs the handler's transaction, if that has begun.
         """
         if self.store.renews_leases and self._is_committed():
             row = self.row
-            self._renewal = renewal.start(self.store.alias, row.id, row.owner_token, row.lease, session)
+            self._renewal = renewal.start(self.store.alias, row.id, row.owner_token, row.lease, backend_pid)
 
     def _is_committed(self) -> bool:
         """Return ``False`` inside a TestCase, where the renewal would not see the claim, ``True`` otherwise."""
         return not connections[self.store.alias].in_atomic_block
 
     def watch_transaction(self) -> None:
-        """Limit how long the open transaction may be silent. As long as it is open, the lease is renewed."""
+        """Set an idle timeout on the open transaction, and keep renewing the lease while the transaction is open."""
         self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
-        session = self.store.watch_transaction(self.silence_limit.seconds)
+        backend_pid = self.store.watch_transaction(self.silence_limit.seconds)
         if self._renewal is not None:
-            self._renewal.session = session
+            self._renewal.backend_pid = backend_pid
 
     def stop_renewal(self) -> None:
         if self._renewal is not None:
@@ -96,8 +96,8 @@ class CommittedClaim(Claim):
 
 
 class LeasedClaim(CommittedClaim, TransactionalClaim):
-    _session: int | None = None
-    """The session in which the transaction of the effect has begun, in the same message as the claim."""
+    _backend_pid: int | None = None
+    """The server process of the handler's transaction, if that began in the same round trip as the claim."""
 
     def try_claim(self) -> ClaimAnswer:
         self._end_transactions()
@@ -112,21 +112,21 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
         answer = self.store.claim_and_begin(self.row, silence=self.silence_limit.seconds)
         if answer.verdict is Verdict.CLAIMED:
-            self._session = answer.session
+            self._backend_pid = answer.backend_pid
         else:
-            self.transactions.roll_back_to_go_on()
+            self.transactions.roll_back_keeping_connections()
         return None if answer.verdict is Verdict.WRONG_ISOLATION else answer
 
     def begin(self) -> None:
-        self.start_renewal(self._session)
-        if self._session is not None:
+        self.start_renewal(self._backend_pid)
+        if self._backend_pid is not None:
             self.transactions.reopen()
         else:
             self._reopen()
         super().begin()
 
     def _is_committed(self) -> bool:
-        return self._session is not None or super()._is_committed()
+        return self._backend_pid is not None or super()._is_committed()
 
     def _reopen(self) -> None:
         try:
@@ -134,7 +134,7 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         finally:  # Even if another database has gone away, an exception handler must not write in autocommit.
             self.block = self.transactions.open_block(self.connection)
         if self.block.outermost:
-            # Before reopen(), where the project may send statements, so that this one is sent together with BEGIN.
+            # Before reopen(), where the project may send statements, so that the timeout is sent together with BEGIN.
             self.watch_transaction()
         self.transactions.reopen()
 

@@ -1,4 +1,4 @@
-"""The hooks of ``on_commit``. Each runs once after the last COMMIT, because no retry makes up for it."""
+"""Run every ``on_commit`` hook once, after the last COMMIT. A retry is only replayed, so a skipped hook is lost."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ logger = logging.getLogger("django_idempotency")
 def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | None = None) -> None:
     """Report after the last COMMIT, on whichever database, because a receiver could break a transaction.
 
-    :param awaited: the alias whose hook this is. A test that runs hooks without a COMMIT would repeat it for ever.
+    :param awaited: the alias whose ``on_commit`` hook is making this call. It is not waited for again, or a test that
+        runs hooks without a COMMIT would loop forever.
     """
     if (alias := find_last_commit()) and alias != awaited:
         transaction.on_commit(partial(report_after_commits, outcome, endpoint, alias), using=alias, robust=True)
@@ -33,10 +34,10 @@ def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | 
         report(outcome, endpoint)
 
 
-def let_hooks_wait(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> None:
+def defer_hooks(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> None:
     """Run the ``on_commit`` hooks of ``connection`` after the COMMIT of ``last``, if both commit.
 
-    Hooks are code of the project. Between the seal on ``last`` and its COMMIT, they could break that transaction.
+    Hooks are project code. Between the seal on ``last`` and its COMMIT, they could break that transaction.
     """
     if hooks := [*db.hooks_of(connection)]:
         db.hooks_of(connection).clear()
@@ -52,7 +53,7 @@ def has_new_hooks(connection: BaseDatabaseWrapper, counted: int) -> bool:
 def isolate_hooks(connection: BaseDatabaseWrapper) -> list[Any]:
     """Let all ``on_commit`` hooks run, even if one of them fails.
 
-    Django would drop those after it. But the client gets its recorded success, so no retry would make up for them.
+    Django would skip the remaining hooks. A retry only gets the recorded response, so they would never run.
     """
     hooks = db.hooks_of(connection)
     hooks[:] = [(savepoints, partial(_run_hook, hook), robust) for savepoints, hook, robust in hooks]

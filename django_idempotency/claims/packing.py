@@ -1,4 +1,7 @@
-"""Bodies that the codec of an operation has packed. A replay runs no view, so the record names the operation."""
+"""Response bodies packed by an operation's ``body_codec``.
+
+A replay does not run the view, so the record names the operation whose codec can unpack the body.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ _PACKED_BY = ":packed-by"
 
 
 def note_operation(stored: RecordedResponse, policy: ResolvedPolicy, definition: Definition | None) -> RecordedResponse:
-    """Return the response with the name of the operation, if ``policy`` has packed it with that one's own codec."""
+    """Add the operation's name to the response, if the body was packed with that operation's codec."""
     if definition is None or PACKED not in stored.headers or definition.policy.body_codec != policy.body_codec:
         return stored
     return replace(stored, headers=(*stored.headers, (_PACKED_BY, definition.name)))
 
 
 def unpack_by_operation(stored: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
-    """Return the response unpacked if it names an operation that has a codec. Any other is left to ``policy``."""
+    """Unpack the response with the codec of the operation that it names. If there is none, return it unchanged."""
     if (name := dict(stored.headers).get(_PACKED_BY)) is None:
         return stored
     if name not in registry:

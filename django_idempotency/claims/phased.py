@@ -37,8 +37,8 @@ from ..storage.connecting import repeat_if_broken
 from ..storage.errors import is_connection_failure, may_be_idle_timeout
 from ..storage.standbys import require_replicated
 from ..storage.transaction_state import (
-    is_autocommit_off,
     has_lost_connection,
+    is_autocommit_off,
     mark_beginning,
     not_left_open,
     require_commit,
@@ -62,7 +62,7 @@ logger = logging.getLogger("django_idempotency")
 
 
 def token_after_answer(owner_token: UUID) -> UUID:
-    """Return the token that a running owner's claim gets with an answer from outside.
+    """Return the owner token that a claim gets when ``answer_call`` records an answer while its owner is running.
 
     The old token cannot overwrite that answer, and the owner can tell by the new one that nobody else has the key.
     """
@@ -110,7 +110,7 @@ class PhasedClaim(CommittedClaim):
         if now is None or now.owner_token != self.row.owner_token:
             return False  # It is taken over again, or a replica has answered, which may lack steps.
         self.taken_over, self.progress = now, now.progress
-        # An operation that has begun keeps the rules of its record, and so its derived keys.
+        # An operation that has begun keeps its stored fingerprint, so that its derived keys stay the same.
         self.row = replace(self.row, fingerprint=now.fingerprint, fingerprint_scheme=now.fingerprint_scheme)
         return True
 
@@ -217,7 +217,7 @@ class PhasedClaim(CommittedClaim):
                 if self.transactions.on_reopen is not None:
                     self.transactions.on_reopen()
                 yield
-                self._require_intact()  # A codec is code of the project too.
+                self._require_intact()  # A codec is project code too, and may have broken the transaction.
                 if self._is_durable:
                     hooks = isolate_hooks(connection)
                 self._unconfirmed = UnconfirmedCommit(what)
@@ -225,13 +225,15 @@ class PhasedClaim(CommittedClaim):
             except BaseException as error:
                 try:
                     self.close_generators(error, block)
-                    has_closed_it = db.was_closed(connection) or bool(block.find_fault())  # as in each retry
+                    # If project code is at fault, a retry would fail in the same way, so this is not an outage.
+                    has_closed_it = db.was_closed(connection) or bool(block.find_fault())
                 finally:
                     block.roll_back()
                 raise
             block.commit()
         except BaseException as error:
-            if db.count_blocks(connection) > len(nesting.blocks):  # A time limit has come between two statements.
+            # A worker timeout struck after the block was entered, and left it open.
+            if db.count_blocks(connection) > len(nesting.blocks):
                 db.rewind(connection, nesting)
             if not isinstance(error, Exception):
                 raise
@@ -260,7 +262,8 @@ class PhasedClaim(CommittedClaim):
         """Record that ``call`` is about to be sent. If this raises an error, it must not be sent."""
         self.doubt = None
         self.record(before.with_step(call))
-        if self._has_lost_connection:  # Nothing will be sent, and nobody else could find that out.
+        # The call will not be sent. Remove it, or a later attempt would assume that it may have been.
+        if self._has_lost_connection:
             self.record(before)
         self.require_same_connection()
         try:
@@ -360,7 +363,8 @@ class PhasedClaim(CommittedClaim):
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)
         if self.sealed is not None and is_failure(error):
-            # A function after the operation would say that nothing was kept, and invite a retry even without a key.
+            # The operation has committed. An error from a function called after it would tell the client that nothing
+            # was saved, and invite a retry even without a key.
             raise self._annotate_error(OutcomeUnknown()) from error
 
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
@@ -390,7 +394,7 @@ class PhasedClaim(CommittedClaim):
         """Release the key if no operation has begun, and hold it if the outcome of the operation is unknown.
 
         :raises OutcomeUnknown: the key is held.
-        :raises TransactionConflict: the key is released, and a retry can get past ``error``.
+        :raises TransactionConflict: the key is released, and a retry can succeed despite ``error``.
         """
         if self.sealed is not None:
             return
@@ -448,7 +452,7 @@ class PhasedClaim(CommittedClaim):
         self.hold(describe(reason))
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
-        """Return why no attempt should follow, if our own limit has ended a phase after so many ``attempts``."""
+        """Return ``NeedsReview`` if our idle timeout has ended a phase and too many attempts were made already."""
         limit = self.find_elapsed_silence_limit()
         if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None

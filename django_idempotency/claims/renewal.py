@@ -29,28 +29,28 @@ logger = logging.getLogger("django_idempotency")
 class Renewal:
     """A lease that is renewed. Call ``stop`` before the seal, or both could write to the row at the same time.
 
-    A renewal for no seconds ends the lease. It is repeated, with growing pauses, until the database answers.
+    A renewal with ``lease=0`` ends the lease. It is repeated, with growing pauses, until the database answers.
     """
 
     alias: str
     id: UUID
     owner_token: UUID
     lease: float
-    session: int | None = None
-    """The session of the server in which the transaction of the owner was begun, if it can be seen."""
-    trusted_until: float = field(init=False)
-    """Until then, the owner may be slow without a transaction."""
+    backend_pid: int | None = None
+    """The server process that runs the owner's transaction, if other connections can observe it."""
+    cap_deadline: float = field(init=False)
+    """When RENEWAL_CAP runs out. After that, the lease is renewed only while the owner has a transaction open."""
     due: float = field(init=False)
     _pause: float = 0.25
     """Seconds until the next attempt to end the lease, which double each time."""
 
     def __post_init__(self) -> None:
         self.schedule()
-        self.trusted_until = _end_of_trust()
+        self.cap_deadline = _next_cap_deadline()
 
-    def trust_again(self) -> None:
-        """Call this when the owner has recorded a step, and so does not hang."""
-        self.session, self.trusted_until = None, _end_of_trust()
+    def restart_cap(self) -> None:
+        """Restart RENEWAL_CAP. Call this when the owner has recorded a step, which shows that it is not hanging."""
+        self.backend_pid, self.cap_deadline = None, _next_cap_deadline()
 
     def schedule(self) -> None:
         self._pause *= 2
@@ -61,28 +61,28 @@ class Renewal:
         _renewer().remove(self)
 
 
-def _end_of_trust() -> float:
+def _next_cap_deadline() -> float:
     cap: timedelta = current().RENEWAL_CAP
     return time.monotonic() + cap.total_seconds()
 
 
 def longest_silence(lease: float) -> float:
-    """Return after how many seconds without a statement the database ends the transaction of a renewed owner.
+    """Return the idle timeout, in seconds, for the transaction of an owner whose lease is renewed.
 
-    If its process is suspended, or its host is cut off, the transaction would keep rows locked. But as long as the
-    lease may be renewed, the owner may just be computing.
+    Without a timeout, a suspended process or an unreachable host would keep its rows locked. It is at least
+    RENEWAL_CAP, because until then the owner may just be busy computing.
     """
     cap: timedelta = current().RENEWAL_CAP
     return max(lease, cap.total_seconds())
 
 
-def start(alias: str, id: UUID, owner_token: UUID, lease: float, session: int | None = None) -> Renewal:
+def start(alias: str, id: UUID, owner_token: UUID, lease: float, backend_pid: int | None = None) -> Renewal:
     """Renew a lease of ``lease`` seconds until it is stopped or lost, or its owner seems to hang.
 
     After RENEWAL_CAP, it is renewed only as long as the transaction of the owner is open. The database ends that
     transaction if the owner sends no statement for RENEWAL_CAP.
     """
-    renewal = Renewal(alias, id, owner_token, lease, session)
+    renewal = Renewal(alias, id, owner_token, lease, backend_pid)
     _renewer().add(renewal)
     return renewal
 
@@ -167,11 +167,11 @@ class _Renewer:
 
 
 def _find_hanging(connection: Any, renewals: list[Renewal]) -> list[Renewal]:
-    """Return those whose owner has had RENEWAL_CAP, and has no open transaction."""
+    """Return the renewals that are past RENEWAL_CAP and whose owner has no open transaction."""
     now = time.monotonic()
-    slow = [each for each in renewals if now >= each.trusted_until]
-    at_work = store_for(connection.alias).sessions_in_transaction(connection) if slow else set()
-    return [each for each in slow if each.session not in at_work]
+    slow = [each for each in renewals if now >= each.cap_deadline]
+    at_work = store_for(connection.alias).backend_pids_in_transaction(connection) if slow else set()
+    return [each for each in slow if each.backend_pid not in at_work]
 
 
 def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
@@ -183,7 +183,7 @@ def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
         if sqlstate(error) != SERIALIZATION_FAILURE:
             raise
         if len(renewals) == 1:
-            # If the server's default is a stricter isolation level, it may be another conflict. The next round knows.
+            # Under a stricter default isolation level, the conflict may have another cause. Try again next round.
             return {renewals[0].id}
     return set().union(*(_still_owned(connection, [each]) for each in renewals))
 

@@ -13,7 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import StoreUnavailable
 from ..internals.django import db
-from ..storage.errors import may_pass
+from ..storage.errors import is_temporary
 from ..storage.transaction_state import (
     mark_beginning,
     require_commit,
@@ -25,19 +25,19 @@ logger = logging.getLogger("django_idempotency")
 
 
 class RequestTransactions:
-    """One block on the database of the key. ``AtomicRequests`` adds those that Django has opened.
+    """The ``atomic()`` block on the key's database. The subclass ``AtomicRequests`` adds those that Django opens.
 
-    :param on_reopen: called when a transaction begins after that of the claim, such as that of a phase. What
-        ``SET LOCAL`` set before is lost then.
-    :param joins: accept an outer ``atomic()``. A function may commit or roll back with its caller, which gets the
-        result before the COMMIT.
+    :param on_reopen: called whenever a later transaction begins, such as a phase's, so that the project can repeat its
+        ``SET LOCAL`` statements.
+    :param joins: allow an outer ``atomic()`` block. A function under ``@once`` then commits or rolls back with its
+        caller, which gets the result before the COMMIT.
     """
 
     has_caller = False
-    """Whether it has joined a transaction, which decides when it commits."""
+    """Whether the claim has joined its caller's transaction, so that the caller decides when it commits."""
 
     has_project_failed = False
-    """Whether a constraint or a hook of the project has raised an error of the database. That is no outage."""
+    """Whether a database error came from the project's own constraint or hook, rather than from an outage."""
 
     def __init__(self, on_reopen: Callable[[], None] | None = None, *, joins: bool = False) -> None:
         self.on_reopen = on_reopen
@@ -59,12 +59,12 @@ class RequestTransactions:
         return self.blocks[connection.alias]
 
     def prepare_claim(self, block: Block) -> str | None:
-        """Prepare for a claim in the transaction of the effect. Return a statement to send in front of it, if any."""
+        """Prepare to claim inside the handler's transaction. Return any SQL to send just before the claim."""
         mark_beginning(block.connection)
         return None
 
     def reopen(self) -> None:
-        """Prepare for code of the project, in a transaction that is not the first of the request."""
+        """Prepare a later transaction of the request for project code, and call ``on_reopen``."""
         self.open()
         for block in self.blocks.values():
             mark_beginning(block.connection)
@@ -75,7 +75,7 @@ class RequestTransactions:
         try:
             code()
         except DatabaseFailure as error:
-            self.has_project_failed = not may_pass(error)
+            self.has_project_failed = not is_temporary(error)
             raise
 
     def find_broken(self) -> set[str]:
@@ -83,7 +83,7 @@ class RequestTransactions:
         return {alias for alias, block in self.blocks.items() if db.cannot_commit(block.connection)}
 
     def isolate_hooks(self) -> dict[str, list[Any]]:
-        """Return the isolated hooks of each transaction that ends with a COMMIT."""
+        """Keep a failing ``on_commit`` hook from cancelling the others. Return the hooks of each alias that commits."""
         return {alias: isolate_hooks(block.connection) for alias, block in self.blocks.items() if block.outermost}
 
     def commit(self, last: str | None = None) -> None:
@@ -103,40 +103,40 @@ class RequestTransactions:
         try:
             how()
         finally:
-            del self.blocks[alias]  # Not earlier: after an interruption, roll_back() must find what is still open.
+            del self.blocks[alias]  # Last, so that roll_back() still finds the block after an interruption.
 
     def roll_back(self) -> None:
         try:
-            with ExitStack() as stack:  # It goes on after an error.
+            with ExitStack() as stack:  # It runs the remaining callbacks even if one raises.
                 for alias, block in self.blocks.items():
                     stack.callback(self.end, alias, block.roll_back)
         except DatabaseFailure:
             logger.exception("A transaction could not be rolled back. The database does so when its session ends.")
 
-    def roll_back_to_go_on(self) -> None:
-        """Roll back before the handler, which needs what the project has set in its connections, such as the tenant.
+    def roll_back_keeping_connections(self) -> None:
+        """Roll back before the handler runs. It needs the same connections, with settings such as the tenant.
 
-        :raises StoreUnavailable: a connection was lost. Django would open another one without an error.
+        :raises StoreUnavailable: a connection was lost. Django would silently open a new one.
         """
         blocks = [*self.blocks.values()]
         self.roll_back()
         if any(block.connection.connection is not block.driver for block in blocks):
             raise StoreUnavailable("the connection was lost")
 
-    # Only ATOMIC_REQUESTS gives these something to do.
+    # Only AtomicRequests implements these.
 
     def open(self) -> None:
-        """Take over the blocks of Django, or begin them again."""
+        """Take control of the ATOMIC_REQUESTS blocks, and re-enter any that have ended."""
 
     def begin_others_again(self, alias: str) -> None:
-        """Roll back the transactions on all other databases than ``alias``, and begin them again."""
+        """Roll back the transactions on all databases except ``alias``, and begin them again."""
 
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:  # noqa: ARG002
         """Return ``True`` if only Django's own transaction is open, ``False`` otherwise."""
         return False
 
     def undo_request(self, *aliases: str) -> None:
-        """Roll back what is left to Django, on all databases or on these."""
+        """Roll back the ATOMIC_REQUESTS transactions, including writes from before the claim. The default is all."""
 
-    def give_back(self) -> None:
-        """Open the blocks of Django again that have ended, because Django will end them."""
+    def restore_request_atomics(self) -> None:
+        """Re-enter the ATOMIC_REQUESTS blocks that the claim has ended, because Django exits them after the view."""

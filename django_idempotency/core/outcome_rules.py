@@ -7,8 +7,8 @@ If the status of a response says too little, such as 200 for a form that is show
 ``http.recording`` gives these rules another status to judge by.
 
 Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request after a
-database error that can pass (``claims.atomic``), if a view in PHASED mode has begun no operation (``claims.phased``),
-if a stale claim has no operation (``recovery.sweeping``), and if a person decides so (``recovery.decisions``).
+temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation (``claims.phased``), if
+a stale claim has no operation (``recovery.sweeping``), and if a person decides so (``recovery.decisions``).
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class OutcomeRules:
     def decision(self, status: int, exception: BaseException | None = None, judged_as: int | None = None) -> Decision:
         """Decide on a response by its status, and by the exception that it was made from, if any.
 
-        :param judged_as: a status that says more than those of the response and of the exception.
+        :param judged_as: a status to decide by, instead of the response's or the exception's.
         """
         if self.decide is not None:
             decided = self.decide(status, exception)
@@ -95,6 +95,6 @@ class OutcomeRules:
 
 
 def declared_status(exception: BaseException | None) -> int | None:
-    """Return the status that an exception has of its own, as those of the REST framework do, or None."""
+    """Return the exception's own ``status_code``, as on the REST framework's exceptions, or None."""
     status = getattr(exception, "status_code", None)
     return status if isinstance(status, int) else None

@@ -9,7 +9,8 @@
                              renew, take over,     forget
                              hand over
 
-A claim is handed over when an answer to its call comes from outside. Its owner then cannot overwrite that answer.
+A claim is handed over, which gives it a new owner token, when ``answer_call`` records the answer to one of its calls.
+The running owner then cannot overwrite that answer.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ class IdempotencyMode(str, Enum):
 class RecordedResponse:
     """The response that a retry receives.
 
-    :param headers: pairs of name and value, in their order. A name can occur more than once.
-        A name that begins with a colon, as that of no header does, is a note for the replay, and is not sent.
+    :param headers: pairs of name and value, in their order. A name can occur more than once. Names that begin with a
+        colon are internal notes for the replay, and are not sent.
     :param body: None if it was not stored, for example because it is larger than ``max_response_bytes``.
     """
 
@@ -139,15 +140,15 @@ class Sealing(str, Enum):
     """Another attempt owns the key now, so everything must be rolled back."""
 
     NO_PARTITION = "no_partition"
-    """No partition takes the record. Create it, and seal again."""
+    """There is no partition for the record's expiry time. Create it, and seal again."""
 
 
 @dataclass(slots=True)
 class ClaimAnswer:
     verdict: Verdict
     record: Record | None = None
-    session: int | None = None
-    """The session of the server that has made the claim, where another connection can see its transactions."""
+    backend_pid: int | None = None
+    """The PostgreSQL server process that made the claim. Lease renewal checks whether it has a transaction open."""
     primary: str | None = None
     """Identifies the server, if its commits wait for a standby."""
 

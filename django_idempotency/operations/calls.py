@@ -19,7 +19,7 @@ from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
 from ..core.values import as_stored
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
-from ..storage.transaction_state import commits_by_hand
+from ..storage.transaction_state import is_autocommit_off
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
 
 
@@ -79,7 +79,7 @@ def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: St
 
 def refuse_transactions(name: str) -> None:
     for connection in connections.all(initialized_only=True):
-        by_hand = connection.connection is not None and commits_by_hand(connection)
+        by_hand = connection.connection is not None and is_autocommit_off(connection)
         if by_hand or (connection.in_atomic_block and not within_test_case(connection)):
             raise CallInTransaction(
                 f"op.call({name!r}) inside a transaction on {connection.alias!r}: the transaction would keep locks "

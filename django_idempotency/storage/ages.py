@@ -26,12 +26,12 @@ def claims_in_flight(alias: str) -> Keys:
 def find_by_derived_key(alias: str, derived_key: UUID) -> list[UUID]:
     """Return the ids of the claims in flight that have sent a call under this key. No index is needed: they are few."""
     claims = claims_in_flight(alias).alias(text=Cast("steps", TextField())).filter(text__contains=str(derived_key))
-    rows = claims.values_list("id", "steps")  # The key may also stand in the result of another operation.
+    rows = claims.values_list("id", "steps")  # The key may also appear in the result of another operation.
     return [number for number, steps in rows if any(step.get("key") == str(derived_key) for step in steps or ())]
 
 
 def with_ages(keys: Keys) -> Keys:
-    """Add the times of each key and its ``claim_state``, and defer what may be long."""
+    """Annotate each key with its durations and its ``claim_state``, and defer the large columns."""
     return keys.defer("response_body", "response_headers", "parameters").annotate(
         age=span(Now(), F("claimed_at")),
         lease_left=span(F("lease_expires_at"), Now()),
@@ -42,7 +42,7 @@ def with_ages(keys: Keys) -> Keys:
 
 
 def claim_state() -> Case:
-    """Return the state of a claim in flight, in the words of the code."""
+    """Return the state of a claim in flight, by its internal name rather than the admin's label."""
     return Case(
         When(needs_review(), then=Value("needs review")),
         When(held_reason__isnull=False, then=Value("held")),

@@ -1,4 +1,4 @@
-"""What each store can do. A method is one transition of a key, and conditional on the state that it leaves."""
+"""The interface of every store. Each write is one state transition, and applies only in the expected state."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ Lease = tuple[UUID, UUID, float]
 class Store(Protocol):
     """The keys on one database. Durations are in seconds.
 
-    Each method runs in the transaction that is open on ``alias``. Only those that have it in their name commit.
+    Each method runs in the transaction that is open on ``alias``. A method commits only if its name or docstring says
+    so.
     """
 
     alias: str
@@ -61,31 +62,31 @@ class Store(Protocol):
     ) -> ClaimAnswer:
         """Try to claim the key.
 
-        :param watch_transaction: call ``watch_transaction`` with the claim's silence in the same round trip.
-        :param first: a SAVEPOINT statement that is sent before the claim in the same message; ``then``, after it.
+        :param watch_transaction: call ``watch_transaction`` with the claim's idle timeout in the same round trip.
+        :param first: a SAVEPOINT statement to send before the claim, in the same round trip. ``then`` is sent after it.
         """
         ...
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
-        """Claim in a READ COMMITTED transaction of its own, whatever the session's default is."""
+        """Claim in a READ COMMITTED transaction of its own, whatever the connection's default is."""
         ...
 
     def can_claim_and_begin(self) -> bool: ...
 
     def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
-        """Claim, commit, begin the next transaction and watch over it, in one round trip.
+        """Claim, commit, begin the next transaction and set its idle timeout, in one round trip.
 
         Nothing else may have happened in the open transaction. The next one begins whatever the answer is.
         """
         ...
 
     def watch_transaction(self, seconds: float) -> int | None:
-        """Watch over the open transaction of an effect, whose owner may hang.
+        """Set an idle timeout on the handler's open transaction, in case its worker hangs.
 
-        PostgreSQL ends it if no statement comes for so long, or if the owner's host has vanished. The other databases
-        have no such limit.
+        PostgreSQL ends it if no statement comes for ``seconds``, or if the owner's host has vanished. The other
+        databases have no such limit.
 
-        :returns: the session of the server, if another connection can see whether this transaction is open.
+        :returns: the id of the server process, if another connection can see whether this transaction is open.
         """
         ...
 
@@ -121,7 +122,7 @@ class Store(Protocol):
         """Record the outcome and commit the open transaction, in one round trip.
 
         :returns: ``False`` if this was not possible. The transaction is as it was before.
-        :raises django.db.Error: COMMIT failed, or the session is lost. The transaction has ended.
+        :raises django.db.Error: COMMIT failed, or the connection is lost. The transaction has ended.
         """
         ...
 
@@ -162,7 +163,7 @@ class Store(Protocol):
     def stale(self, limit: int, *, stale_after: float) -> list[Record]:
         """Return stale claims, the longest expired first.
 
-        :param stale_after: for claims that have no time of their own.
+        :param stale_after: for claims that have no ``stale_after`` of their own.
         """
         ...
 
@@ -198,7 +199,7 @@ class Store(Protocol):
         ...
 
     def find(self, id: UUID) -> Record | None:
-        """Return the record, expired or not. It proves what was committed, and is no answer to a claim."""
+        """Return the record, even if it has expired. Use it to check what was committed, not to decide on a claim."""
         ...
 
     def may_be_lost_race(self, error: BaseException | None) -> bool:
@@ -206,7 +207,7 @@ class Store(Protocol):
         ...
 
     def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:
-        """Return ``True`` if a rival on another node of a cluster has the key after ``error``. Roll back first."""
+        """Return ``True`` if a request on another cluster node has the key after ``error``. Roll back first."""
         ...
 
     # The thread that renews leases passes its own connection, because those of the owners are in use.
@@ -225,8 +226,8 @@ class Store(Protocol):
         """
         ...
 
-    def sessions_in_transaction(self, connection: Any) -> set[int]:
-        """Return the sessions that have a transaction open, or none if the database lets a transaction hang."""
+    def backend_pids_in_transaction(self, connection: Any) -> set[int]:
+        """Return the server processes that have a transaction open. Empty if the database has no idle timeout."""
         ...
 
 

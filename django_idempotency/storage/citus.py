@@ -71,7 +71,7 @@ ORDER BY 1
 
 
 def find_unmanaged(connection: BaseDatabaseWrapper) -> list[str]:
-    """Return the tables on the search path that Citus does not manage, and that of the keys if it is spread out."""
+    """Return the tables on the search path that Citus does not manage, and the key table if it is distributed."""
     with connection.cursor() as cursor:
         cursor.execute(_UNMANAGED)
         return [row[0] for row in cursor.fetchall()]

@@ -1,4 +1,4 @@
-"""Connections: a new one where the present one is broken, and those for work beside requests."""
+"""Replace broken database connections, and open separate ones for background work."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ..core.contexts import contextmanager
 from ..core.errors import TransactionConflict
 from ..core.processes import per_process
 from ..internals.django import db
-from .errors import has_no_room, keeps_session
+from .errors import is_too_many_connections, leaves_connection_usable
 from .transaction_state import has_lost_connection
 
 Result = TypeVar("Result")
@@ -28,7 +28,7 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
     if connection.in_atomic_block:
         return
     if connection.vendor == "mysql" and db.had_errors(connection):
-        # If Django tested it, PyMySQL 1.1 would connect anew, with the server's isolation level. Autocommit could be
+        # Django's health check would make PyMySQL 1.1 reconnect, with the server's isolation level. Autocommit could be
         # off then, so that the writes of later requests would not be committed.
         connection.close()
     drop_if_read_only(connection)
@@ -36,7 +36,7 @@ def drop_if_broken(connection: BaseDatabaseWrapper) -> None:
 
 
 def drop_if_read_only(connection: BaseDatabaseWrapper) -> None:
-    """Close a connection to a former primary of PostgreSQL, which passes each health check. This sends nothing."""
+    """Close a connection to a demoted PostgreSQL primary, which Django's health check accepts. This sends no SQL."""
     driver = connection.connection
     if connection.vendor != "postgresql" or driver is None or driver.closed:
         return
@@ -49,9 +49,9 @@ def drop_if_read_only(connection: BaseDatabaseWrapper) -> None:
 
 
 def drop_lost_connections() -> None:
-    """Close the connections whose session has ended. A consumer of messages has no request that would do so.
+    """Close the connections that were lost. Django does so only around requests, and a message consumer has none.
 
-    ``close_old_connections()`` would also close working ones, and their locks and writes would go without an error.
+    ``close_old_connections()`` would also close working ones, and their locks and writes would be lost silently.
     """
     for connection in connections.all(initialized_only=True):
         is_in_transaction = connection.in_atomic_block or not connection.autocommit
@@ -60,8 +60,8 @@ def drop_lost_connections() -> None:
 
 
 def drop_after(error: DatabaseFailure, connection: BaseDatabaseWrapper) -> None:
-    """Close a connection that ``error`` may have broken. Otherwise it stays, with what the project has set."""
-    if not keeps_session(error):
+    """Close a connection that ``error`` may have broken. A working one stays open, and keeps its settings."""
+    if not leaves_connection_usable(error):
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, and may lead to a former primary
 
 
@@ -79,10 +79,10 @@ def closed_again(connection: BaseDatabaseWrapper) -> Iterator[None]:
 def connect_outside_transaction(owner: int, connection: BaseDatabaseWrapper, connect: Callable[[], None]) -> None:
     """Connect, but not in a transaction: Django would lose its writes, and autocommit the rest, including the seal.
 
-    :param owner: the process of the claim. A forked one needs a connection of its own.
-    :raises TransactionConflict: the session has ended, so a retry can succeed.
+    :param owner: the id of the process that made the claim. A forked child needs a connection of its own.
+    :raises TransactionConflict: the connection was lost, so a retry can succeed.
     """
-    is_dropped = connection.connection is None and not db.was_closed(connection)  # by an engine, as it was dead
+    is_dropped = connection.connection is None and not db.was_closed(connection)  # by a backend, as it was dead
     if not connection.in_atomic_block or os.getpid() != owner:
         connect()
     elif is_dropped or has_lost_connection(connection):
@@ -101,7 +101,7 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
     to repeat.
     """
     try:
-        # If a time limit has left a result of MariaDB unread, Django raises the driver's error as it closes the cursor.
+        # If a worker timeout has left a MariaDB result unread, closing the cursor raises an unwrapped driver error.
         with connection.wrap_database_errors:
             return act()
     except DatabaseFailure as error:
@@ -109,16 +109,16 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
             raise
         drop_after(error, connection)
         try:
-            with _past_the_pool(connection):
+            with _bypass_pool(connection):
                 return act()
         except DatabaseFailure as refusal:
-            if getattr(connection, "pool", None) is None or not has_no_room(refusal):
+            if getattr(connection, "pool", None) is None or not is_too_many_connections(refusal):
                 raise
         return act()  # The pool has replaced the broken connection, and so has taken the last one that is allowed.
 
 
 @contextmanager
-def _past_the_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
+def _bypass_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
     """Use a connection that is not from the pool. After a restart of the server, a pool can hand out broken ones."""
     if connection.vendor != "postgresql" or connection.connection is not None:
         yield  # the present connection works, and a request uses no second one
@@ -133,7 +133,7 @@ def _past_the_pool(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 # A host that has vanished would hold up all leases of the process: for two minutes while it connects, and for two hours
 # in the middle of a statement. A slow statement is not ended, because its host answers the keepalives.
-_TIME_LIMITS = {
+_NETWORK_TIMEOUTS = {
     "postgresql": {"connect_timeout": 5, "keepalives_idle": 2, "keepalives_interval": 1, "tcp_user_timeout": 5000},
     "mysql": {"connect_timeout": 5},
 }
@@ -143,7 +143,7 @@ _TIME_LIMITS = {
 def own_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
     """Open a new connection to ``alias``, in autocommit, and close it at the end."""
     present = connections[alias]
-    options = _TIME_LIMITS.get(present.vendor, {}) | present.settings_dict["OPTIONS"]
+    options = _NETWORK_TIMEOUTS.get(present.vendor, {}) | present.settings_dict["OPTIONS"]
     # From the project's pool it could wait for a request to end, perhaps for the one that needs it.
     options.pop("pool", None)
     # deepcopy() fails on an SSLContext, and dict() would lose a subclass that renews the password.
@@ -164,10 +164,10 @@ _in_background = per_process(threading.Lock)
 
 @contextmanager
 def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
-    """Open a new connection for work beside requests.
+    """Open a new connection for a background thread.
 
     There is one at a time, so that a process needs one connection more than it has threads. After ``PATIENCE`` a second
-    one is opened, because leases must be renewed even while a write of counts hangs.
+    one is opened, because leases must be renewed even while saving the outcome counts hangs.
     """
     turn = _in_background()
     has_turn = turn.acquire(timeout=PATIENCE)
@@ -181,7 +181,7 @@ def background_connection(alias: str) -> Iterator[BaseDatabaseWrapper]:
 
 @contextmanager
 def background_round() -> Iterator[None]:
-    """Do one round of the work of a background thread. Code of the project runs there too, such as log handlers."""
+    """Do one round of the work of a background thread. Project code runs there too, such as log handlers."""
     try:
         try:
             yield

@@ -1,7 +1,7 @@
 """The columns that hold the data of a project. Each store writes and reads them here, encrypted or plain.
 
-An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker of format 2 fails to read
-such headers, and the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
+An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker on version 0.1.0 can read
+neither such headers nor the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ DIALECTS = {
             " json_extract(value, '$[3]') FROM json_each(%s) WHERE true"
         ),
     ),
-    # MariaDB and MySQL. now() would be in the time zone of the session.
+    # MariaDB and MySQL. now() would be in the connection's time zone.
     "mysql": Dialect(
         now="utc_timestamp(6)",
         later="({} + INTERVAL {} * 1000000 MICROSECOND)",
@@ -91,7 +91,7 @@ class _DialectFunc(Func):
 
 
 class Now(_DialectFunc):
-    """The time by the clock of the database. On MariaDB, Django's own function follows the session's time zone."""
+    """The time by the clock of the database. On MariaDB, Django's own function follows the connection's time zone."""
 
     output_field = DateTimeField()
     dialect_field = "now"

@@ -23,8 +23,8 @@ _ENCRYPTED = '[{"encrypted": "'
 
 def needed_by_records(records: QuerySet[IdempotencyKey]) -> Iterator[bytes]:
     """A record that was claimed before a rotation and continued after it needs two keys."""
-    of_fingerprint = Case(When(fingerprint_scheme=KEYED_SCHEME, then=_first_bytes("fingerprint", ID_SIZE)))
-    rows = records.values_list(of_fingerprint, _encrypted_start("response_headers"), _encrypted_start("parameters"))
+    fingerprint_key_id = Case(When(fingerprint_scheme=KEYED_SCHEME, then=_first_bytes("fingerprint", ID_SIZE)))
+    rows = records.values_list(fingerprint_key_id, _encrypted_start("response_headers"), _encrypted_start("parameters"))
     for fingerprint, *columns in rows.order_by().distinct():
         if fingerprint:
             yield bytes(fingerprint)

@@ -1,4 +1,4 @@
-"""What the errors of databases mean, on each kind of database."""
+"""Classify database errors in the same way for PostgreSQL, MariaDB, MySQL and SQLite."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def error_class(error: BaseException) -> str:
 
 
 def _number(error: BaseException) -> int | None:
-    """Return the number that the cause of an error begins with, as those of MariaDB do, or ``None``."""
+    """Return the MariaDB or MySQL error number of the driver's exception behind ``error``, or ``None``."""
     cause = error.__cause__
     return cause.args[0] if cause is not None and cause.args and isinstance(cause.args[0], int) else None
 
@@ -32,7 +32,7 @@ def _message(error: BaseException) -> str:
 _STATES = {
     1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
     1040: "08004",  # too many connections
-    1041: "08004",  # the server has no memory for another session
+    1041: "08004",  # the server has no memory for another connection
     1043: "08004",  # the handshake has failed
     1045: "08004",  # access denied
     1047: "08006",  # a node of Galera has no quorum, or is still joining
@@ -41,11 +41,11 @@ _STATES = {
     1129: "08004",  # the host is blocked
     1130: "08004",  # the host is not allowed
     1135: "08004",  # the server cannot start another thread
-    1142: "42501",  # a right on the table is missing
+    1142: "42501",  # a privilege on the table is missing
     1143: "42501",
     1146: "42P01",  # the table is missing
     1159: "08006",  # the server has waited too long for the client
-    1184: "08004",  # the server has ended a new session, as when init_connect fails
+    1184: "08004",  # the server has ended a new connection, as when init_connect fails
     1203: "08004",  # too many connections of this user
     1205: "55P03",
     1213: "40P01",
@@ -57,22 +57,25 @@ _STATES = {
     1820: "08004",  # the password has expired
     1836: "25006",
     1862: "08004",
-    1927: "57P01",  # the session was killed
+    1927: "57P01",  # the connection was killed
     1969: "57014",  # max_statement_time
     3024: "57014",  # MySQL's max_execution_time
     3032: "08004",  # MySQL is in offline mode
     3118: "08004",  # MySQL: the account is locked
-    3169: "57P01",  # MySQL: the session was killed
+    3169: "57P01",  # MySQL: the connection was killed
     3572: "55P03",  # MySQL: NOWAIT has met a lock
     3955: "08004",  # MySQL: too many wrong passwords
-    4031: "08006",  # MySQL has ended an idle session
+    4031: "08006",  # MySQL has closed an idle connection
     4150: "08004",  # too many wrong passwords
     4151: "08004",  # the account is locked
 }
 """The numbers of the errors of MariaDB and MySQL, and the SQLSTATE that PostgreSQL gives the same error."""
 
 _NOT_SENT = ("number of parameters must be", "another command is already in progress")
-"""Why libpq refuses to send a statement, such as after a time limit. Like a lost session, that has no SQLSTATE."""
+"""libpq's messages when it refuses to send a statement, for example after a worker timeout.
+
+These errors have no SQLSTATE, so they would be mistaken for a lost connection.
+"""
 
 
 def sqlstate(error: BaseException) -> str | None:
@@ -86,24 +89,24 @@ def sqlstate(error: BaseException) -> str | None:
     state: str | None = getattr(original, "sqlstate", None)
     if state is None and any(words in _message(original) for words in _NOT_SENT):
         return "55000"
-    return "08006" if state in ("XX000", "57000") and _ends_session(original) else state
+    return "08006" if state in ("XX000", "57000") and _is_pgpool_disconnect(original) else state
 
 
-def _ends_session(error: BaseException) -> bool:
-    """Return ``True`` if Pgpool-II has lost its server, or has closed an idle session, ``False`` otherwise."""
+def _is_pgpool_disconnect(error: BaseException) -> bool:
+    """Return ``True`` if Pgpool-II has lost its server, or has closed an idle connection, ``False`` otherwise."""
     diagnosis = getattr(error, "diag", None)  # The errors of asyncpg have none.
-    # If its connection to the server was reset, Pgpool-II calls that an ERROR, and ends the session all the same.
+    # If its connection to the server was reset, Pgpool-II calls that an ERROR, and disconnects all the same.
     return diagnosis is not None and (diagnosis.severity == "FATAL" or "pool_" in (diagnosis.source_file or ""))
 
 
 SERIALIZATION_FAILURE = "40001"
 """SQLSTATE of a write to a row that is being moved to another partition: its claim has just been sealed."""
 
-SILENT = "25P03"
-"""SQLSTATE with which a session is ended whose transaction went too long without a statement."""
+IDLE_TIMEOUT = "25P03"
+"""SQLSTATE of ``idle_in_transaction_session_timeout``, after which the server closes the connection."""
 
 _POOL_IS_BUSY = "53300"
-"""SQLSTATE with which Odyssey ends a session that has waited too long for a connection to the server."""
+"""SQLSTATE with which the pooler Odyssey disconnects a client that waited too long for a server connection."""
 
 _TRANSIENT = {
     "40001": "it could not be serialized with another transaction",
@@ -111,73 +114,73 @@ _TRANSIENT = {
     "55P03": "it waited too long for a lock",
     "57014": "a statement of it was cancelled, or ran into statement_timeout",
     "25P04": "it took longer than transaction_timeout",
-    SILENT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set in ATOMIC mode, or "
-    "the server's idle_in_transaction_session_timeout if that is shorter",
+    IDLE_TIMEOUT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set in ATOMIC "
+    "mode, or the server's idle_in_transaction_session_timeout if that is shorter",
 }
 
 
 def transient_cause(error: BaseException) -> str | None:
     """Return why a request failed that can succeed if it is repeated as a whole, or ``None`` for other errors."""
-    if is_out_of_reach(error):
+    if is_connection_failure(error):
         return "a connection was lost or refused, as after a restart, a failover or a fault of the network"
     return _TRANSIENT.get(sqlstate(error) or "")
 
 
-def may_pass(error: BaseException) -> bool:
-    """Return ``True`` for a transient error and a read-only server, ``False`` otherwise."""
+def is_temporary(error: BaseException) -> bool:
+    """Return ``True`` if the error has a :func:`transient_cause`, or the server is read-only, as after a failover."""
     return transient_cause(error) is not None or sqlstate(error) == "25006"
 
 
-def keeps_session(error: BaseException) -> bool:
-    """Return ``True`` if the session is known to work after this error, ``False`` otherwise."""
-    return sqlstate(error) in _TRANSIENT.keys() - {SILENT, "25P04"}  # These two time limits end it.
+def leaves_connection_usable(error: BaseException) -> bool:
+    """Return ``True`` if the connection is known to work after this error, ``False`` otherwise."""
+    return sqlstate(error) in _TRANSIENT.keys() - {IDLE_TIMEOUT, "25P04"}  # These two timeouts close it.
 
 
-def is_out_of_reach(error: BaseException) -> bool:
-    """Return ``True`` if no session could be had, or if it has ended, ``False`` otherwise."""
+def is_connection_failure(error: BaseException) -> bool:
+    """Return ``True`` if a connection could not be opened or was lost, ``False`` otherwise."""
     if isinstance(error, InterfaceError):  # PyMySQL raises it for each statement after the first that has failed.
         return sqlstate(error) == "08006"
     # psycopg raises an InternalError if PgBouncer adds an error of its own to that of the server.
     if not isinstance(error, OperationalError | InternalError):
         return False
     state = sqlstate(error)
-    # Most errors of SQLite have none.
+    # Most SQLite errors have no SQLSTATE either, but do not mean a lost connection.
     has_state = state is not None or hasattr(error.__cause__, "sqlstate")
     return is_lost(state) and has_state
 
 
-def may_follow_silence(error: BaseException) -> bool:
-    """Return ``True`` if a session was ended for its silence, or without a reason, ``False`` otherwise.
+def may_be_idle_timeout(error: BaseException) -> bool:
+    """Return ``True`` if the connection was closed by the idle timeout, or for an unknown reason.
 
     The reason is lost if the connection is reset before the driver has read it.
     """
     state = sqlstate(error)
-    return state == SILENT or (is_out_of_reach(error) and (state is None or state.startswith("08")))
+    return state == IDLE_TIMEOUT or (is_connection_failure(error) and (state is None or state.startswith("08")))
 
 
-def has_no_room(error: BaseException) -> bool:
+def is_too_many_connections(error: BaseException) -> bool:
     """Return ``True`` if PostgreSQL has refused a connection because it has too many, ``False`` otherwise."""
     return any(words in _message(error) for words in ("too many", "connection slots"))  # Such errors have no SQLSTATE.
 
 
 def may_hide_outage(error: BaseException | None) -> bool:
-    """Return ``True`` for an error of pydantic, which keeps only the text of one that comes while it reads a row."""
+    """Return ``True`` for pydantic's errors, which keep only the text of a database error raised during validation."""
     return type(error).__module__.startswith("pydantic")
 
 
 def is_lost(state: str | None) -> bool:
-    """Return ``True`` if this is the SQLSTATE of a session that has ended, ``False`` otherwise.
+    """Return ``True`` if this is the SQLSTATE of a lost connection, ``False`` otherwise.
 
-    ``None`` is one too. What the session was doing may have been done.
+    ``None`` counts as lost too. The last statement may or may not have taken effect.
     """
     return state is None or state.startswith(("08", "57P", _POOL_IS_BUSY))
 
 
 def is_cut_short(error: BaseException) -> bool:
-    """Return ``True`` if a message with several statements may have ended after its COMMIT, ``False`` otherwise."""
+    """Return ``True`` if a batch of statements was interrupted, so that a COMMIT in it may already have run."""
     if _message(error) == "query_wait_timeout" or sqlstate(error) == _POOL_IS_BUSY:
         return False  # The pooler had no free connection, so the server has seen nothing.
-    return is_out_of_reach(error) or sqlstate(error) == "57014"
+    return is_connection_failure(error) or sqlstate(error) == "57014"
 
 
 def is_in_broken_transaction(error: BaseException) -> bool:
@@ -188,7 +191,7 @@ def is_in_broken_transaction(error: BaseException) -> bool:
 def find_first_failure(error: BaseException) -> BaseException:
     """Return the error that broke the transaction if ``error`` only follows from it, as one in ``finally``."""
     earlier = error.__context__ if is_in_broken_transaction(error) else None
-    # Not by __cause__: Django may put an older error there. The errors of the driver are between those of Django.
+    # Follow __context__, because Django may set __cause__ to an older error. Skip the driver's exceptions in the chain.
     while earlier is not None and (is_in_broken_transaction(earlier) or not isinstance(earlier, DatabaseFailure)):
         earlier = earlier.__context__
     return error if earlier is None else earlier

@@ -40,7 +40,7 @@ _OWNED = "SELECT id FROM idempotency_key WHERE id = %s AND owner_token = %s AND 
 _RENEW = f"""
 UPDATE idempotency_key SET lease_expires_at = statement_timestamp() + make_interval(secs => %s)
 WHERE id IN ({_OWNED} FOR NO KEY UPDATE SKIP LOCKED)
-"""  # noqa: S608 - nothing of a caller's
+"""  # noqa: S608 - no user input
 
 # Lets SET LOCAL reach the workers. PostgreSQL without Citus accepts the name, and ignores it.
 _PROPAGATE = "set_config('citus.propagate_set_commands', 'local', true)"
@@ -52,7 +52,7 @@ class FlatStore(PortableStore):
 
     def __init__(self, alias: str) -> None:
         super().__init__(alias)
-        self._server = PostgresStore(alias)  # for what concerns no table
+        self._server = PostgresStore(alias)  # for the queries that do not use the key table
 
     def claim(
         self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
@@ -63,9 +63,9 @@ class FlatStore(PortableStore):
             answer = self._unless_taken(claim.max_wait, partial(super().claim, claim), ClaimAnswer(Verdict.WAITED))
         else:
             answer = ClaimAnswer(Verdict.WRONG_ISOLATION)
-        answer.primary = primaries.get(connections[self.alias])  # The claim has read it with the time.
+        answer.primary = primaries.get(connections[self.alias])  # The claim called now(), which updates this.
         if watch_transaction:
-            answer.session = self.watch_transaction(claim.silence or claim.lease)
+            answer.backend_pid = self.watch_transaction(claim.silence or claim.lease)
         if then:
             self._send(then)
         return answer
@@ -94,8 +94,8 @@ class FlatStore(PortableStore):
     def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
         return {lease[0] for lease in leases if _renew(connection, *lease)}
 
-    def sessions_in_transaction(self, connection: Any) -> set[int]:
-        return self._server.sessions_in_transaction(connection)
+    def backend_pids_in_transaction(self, connection: Any) -> set[int]:
+        return self._server.backend_pids_in_transaction(connection)
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         return self._unless_taken(claim.max_wait, partial(super().take_over, record, claim), False)
@@ -107,7 +107,7 @@ class FlatStore(PortableStore):
         return self._unless_taken(0, partial(super().release_seen, seen, whatever_happened=whatever_happened), False)
 
     def _unless_taken(self, max_wait: float, act: Callable[[], Result], otherwise: Result) -> Result:
-        """Return what ``act`` returns, or ``otherwise`` if a rival gets the row or keeps it for over ``max_wait``."""
+        """Return ``act()``, or ``otherwise`` if another transaction wins the row or locks it beyond ``max_wait``."""
         try:
             with transaction.atomic(using=self.alias):
                 before = self._send(f"SELECT current_setting('lock_timeout'), {_PROPAGATE}")

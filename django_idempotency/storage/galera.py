@@ -1,14 +1,15 @@
 """Galera: the nodes of MariaDB share no locks, and each applies the commits of the others a little later.
 
-So rivals on two nodes both claim a key. The first to commit wins, and the other gets the error of a deadlock, at any
-statement. A write that follows a stale read fails in the same way. Only a read that decides alone has to catch up.
+So requests on two nodes can both claim a key. The first to commit wins, and the other gets a deadlock error at any
+statement. A write based on a stale read fails in the same way, so only a read that no write follows needs
+``catch_up()``.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from .transaction_state import send_past_wrappers
+from .transaction_state import execute_unwrapped
 
 _nodes: dict[str, bool] = {}
 """Whether an alias leads to a cluster. Each process asks once."""
@@ -18,7 +19,7 @@ def catch_up(connection: Any) -> None:
     """Wait until this node has all that the cluster has committed. Galera does so only outside a transaction."""
     connection.ensure_connection()
     if is_node(connection):
-        send_past_wrappers(connection, "SET STATEMENT wsrep_sync_wait = 1 FOR SELECT 1")
+        execute_unwrapped(connection, "SET STATEMENT wsrep_sync_wait = 1 FOR SELECT 1")
 
 
 def is_node(connection: Any) -> bool:

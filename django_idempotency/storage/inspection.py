@@ -22,7 +22,7 @@ class Server:
     statement_timeout: timedelta
     """How long a statement of this role may take; zero for no limit."""
     denied_for_standby: str | None
-    """The signature of the function by which answers wait for a standby, if this role needs it and may not call it."""
+    """The signature of the function used to wait for a standby, if this role needs it and may not call it."""
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Layout:
     missing: tuple[str, ...]
     """Tables, functions and the primary key that the migrations create, and that are not there."""
     denied: tuple[str, ...]
-    """Rights that this role needs for requests, and lacks."""
+    """Privileges that this role needs for requests, and lacks."""
     may_create: bool
 
 
@@ -47,7 +47,7 @@ SELECT
             AND proargtypes[2] = 'text'::regtype AND NOT has_function_privilege(oid, 'EXECUTE')
             AND {PRIMARY} IS NOT NULL
     )
-"""  # noqa: S608 - nothing of a caller's
+"""  # noqa: S608 - no user input
 
 _MISSING = """
 SELECT 'the partitioned table ' || name
@@ -67,7 +67,7 @@ UNION ALL
 SELECT 'the function ' || name FROM unnest(%s::text[]) AS name WHERE to_regproc(name) IS NULL
 """
 
-# Renewal and release use the partition of the claims by its name, where a right on its table does not count.
+# Renewal and release use the partition of the claims by its name, so a privilege on the parent table is not enough.
 _DENIED = """
 SELECT needed.privilege || ' on ' || needed.relation
 FROM (

@@ -1,6 +1,7 @@
 """Keys on MariaDB and MySQL: what differs from ``portable``.
 
-Rivals wait for the row that the first one has not committed yet. The two servers differ in how that wait is limited.
+Concurrent requests with the same key wait for the first one's uncommitted row. The two servers differ in how that wait
+is limited.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from .dialects import DIALECTS, Now
 from .errors import find_first_failure, sqlstate
 from .galera import catch_up, is_node
 from .portable import PortableStore
-from .transaction_state import send_past_wrappers
+from .transaction_state import execute_unwrapped
 
 logger = logging.getLogger("django_idempotency")
 
@@ -40,11 +41,11 @@ _CHANGE_NOTHING = "UPDATE idempotency_key SET state = state WHERE false"
 
 _LOCK_AT_ONCE = "SELECT 1 FROM idempotency_key WHERE id = '{}' FOR UPDATE NOWAIT"
 
-# A rival has the row: the wait for its lock was too long, the rival won a deadlock, or it has changed the row.
+# Another transaction has the row: the lock wait timed out, it won a deadlock, or it has changed the row.
 _TAKEN = frozenset({"55P03", "40P01", "40001"})
 
 
-# A wrapper of the project may have put a comment in front.
+# The project's execute wrappers may have prepended an SQL comment.
 _WAITS = re.compile(r"\s*(/\*.*?\*/\s*)*(?P<verb>SELECT|INSERT|UPDATE|DELETE)\b", re.DOTALL)
 
 
@@ -61,7 +62,7 @@ def refusal(connection: Any) -> str | None:
 def write_nothing(connection: Any) -> None:
     """Run statements that change nothing.
 
-    :raises OperationalError: the server is read-only, the table is locked, or the role lacks a right on it.
+    :raises OperationalError: the server is read-only, the table is locked, or the role lacks a privilege on it.
     """
     with connection.cursor() as cursor:
         for statement in (
@@ -91,8 +92,8 @@ class MariaDBStore(PortableStore):
             return self._claim(claim)
 
     def find(self, id: UUID) -> Record | None:
-        # Under READ UNCOMMITTED, a query would show the seal of a lost session, which the server is about to undo. And
-        # outside a transaction, a proxy may send it to a replica, which lacks the last steps of an operation.
+        # Under READ UNCOMMITTED, a query would show the seal of a lost connection, which the server is about to undo.
+        # And outside a transaction, a proxy may send it to a replica, which lacks the last steps of an operation.
         with self._reading_committed() if connections[self.alias].get_autocommit() else nullcontext():
             return super().find(id)
 
@@ -102,7 +103,7 @@ class MariaDBStore(PortableStore):
         connection = connections[self.alias]
         if not connection.in_atomic_block:
             catch_up(connection)
-            with connection.cursor() as cursor:  # Whatever the settings say, the session may have another level.
+            with connection.cursor() as cursor:  # The connection's isolation level may differ from the settings.
                 cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         with transaction.atomic(using=self.alias):
             yield
@@ -115,9 +116,9 @@ class MariaDBStore(PortableStore):
         claim_it = super().claim
         answer = self._unless_taken(claim.id, claim.max_wait, lambda: claim_it(claim), ClaimAnswer(Verdict.WAITED))
         if answer.verdict is Verdict.WAITED:
-            # If a backup has locked the whole table, this raises the error of a wait that was too long.
+            # If a backup has locked the whole table, this raises a lock timeout.
             connection = connections[self.alias]
-            send_past_wrappers(connection, _limit_table_wait(connection, _CHANGE_NOTHING, 0))
+            execute_unwrapped(connection, _limit_table_wait(connection, _CHANGE_NOTHING, 0))
         return answer
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
@@ -171,7 +172,7 @@ class MariaDBStore(PortableStore):
         return self._unless_taken(seen.id, 0, lambda: release(seen, whatever_happened=whatever_happened), False)
 
     def _unless_taken(self, id: UUID, max_wait: float, act: Callable[[], Result], otherwise: Result) -> Result:
-        """Return what ``act`` returns, or ``otherwise`` if a rival gets the row or keeps it for over ``max_wait``."""
+        """Return ``act()``, or ``otherwise`` if another transaction wins the row or locks it beyond ``max_wait``."""
         try:
             with _waiting_at_most(connections[self.alias], id, max_wait):
                 return act()
@@ -209,9 +210,9 @@ class MariaDBStore(PortableStore):
 
 
 def _require_read_committed(connection: Any) -> None:
-    """Check the level of the session. If a driver connects anew behind Django's back, it has the server's default.
+    """Check the connection's isolation level. A driver that silently reconnects gets the server's default.
 
-    :raises OperationalError: it is another one. The connection will be replaced, so that a retry can succeed.
+    :raises OperationalError: it is not READ COMMITTED. The connection will be replaced, so that a retry can succeed.
     """
     has_old_name = connection.mysql_is_mariadb and connection.mysql_version < (11, 1, 1)
     variable = "tx_isolation" if has_old_name else "transaction_isolation"
@@ -234,13 +235,13 @@ def _require_read_committed(connection: Any) -> None:
 
 @contextmanager
 def _waiting_at_most(connection: Any, id: UUID, seconds: float, *, for_tables: bool = True) -> Iterator[None]:
-    """Let the statements of a block, which are about one record, wait for locks, for this time in all.
+    """Limit the total time that the statements in this block, which concern one record, wait for locks.
 
-    The statements of the project keep the limits of the session.
+    The project's own queries keep the connection's timeouts.
 
     :param for_tables: also limit the wait for a locked table, and not only that for the row.
     """
-    connection.ensure_connection()  # Django asks a new session which server it has, and the wrapper needs the answer.
+    connection.ensure_connection()  # Django detects the server type on connecting, and the wrapper needs it.
     deadline = time.monotonic() + seconds
 
     def execute_limited(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
@@ -257,7 +258,7 @@ def _waiting_at_most(connection: Any, id: UUID, seconds: float, *, for_tables: b
         if start["verb"] == "SELECT":  # The queries of the store lock no rows.
             return execute(limited(sql), params, many, context)
         if not left:  # MySQL's shortest limit is a second. Only a query can refuse to wait at all.
-            send_past_wrappers(connection, limited(_LOCK_AT_ONCE.format(id.hex)))
+            execute_unwrapped(connection, limited(_LOCK_AT_ONCE.format(id.hex)))
         with _row_wait_limited(connection, left):
             return execute(limited(sql), params, many, context)
 
@@ -267,17 +268,17 @@ def _waiting_at_most(connection: Any, id: UUID, seconds: float, *, for_tables: b
 
 @contextmanager
 def _row_wait_limited(connection: Any, seconds: int) -> Iterator[None]:
-    """Change the limit of the session in this block, because MySQL has none for one statement."""
+    """Change the connection's row lock timeout in this block, because MySQL cannot set it for one statement."""
     limit = "@@session.innodb_lock_wait_timeout"
     restore = f"SET {limit} = @idempotency_lock_wait"
     try:
-        send_past_wrappers(connection, f"SET @idempotency_lock_wait = {limit}, {limit} = {max(1, seconds)}")
+        execute_unwrapped(connection, f"SET @idempotency_lock_wait = {limit}, {limit} = {max(1, seconds)}")
         yield
     except BaseException:
-        with suppress(DatabaseFailure):  # If the session has ended, the first error says why.
-            send_past_wrappers(connection, restore)
+        with suppress(DatabaseFailure):  # If the connection was lost, the first error says why.
+            execute_unwrapped(connection, restore)
         raise
-    send_past_wrappers(connection, restore)
+    execute_unwrapped(connection, restore)
 
 
 def _limit_table_wait(connection: Any, sql: str, seconds: int) -> str:
@@ -293,7 +294,7 @@ def give_way_to_backups(execute: Any, sql: str, params: Any, many: bool, context
     """Do not wait long for the lock of a backup, while a transaction keeps the rows of the project locked.
 
     The backup may wait for a request that waits for such a row. The server does not see that deadlock, and all its
-    writes would stop. Outside a transaction, the statement may have the answer of a call, and must wait.
+    writes would stop. Outside a transaction, the statement may be recording the answer of a call, and must wait.
     """
     connection = context["connection"]
     if connection.vendor == "mysql" and connection.in_atomic_block:
@@ -301,7 +302,7 @@ def give_way_to_backups(execute: Any, sql: str, params: Any, many: bool, context
     return execute(sql, params, many, context)
 
 
-# --- leases, on a connection beside those of the owners ---
+# --- lease renewal, on the background thread's connection ---
 
 _RENEW = """
 UPDATE idempotency_key SET lease_expires_at = utc_timestamp(6) + INTERVAL %s * 1000000 MICROSECOND
@@ -311,7 +312,7 @@ WHERE id = %s AND owner_token = %s AND state = 'in_flight'
 
 def _is_renewed(connection: Any, id: UUID, owner_token: UUID, seconds: float) -> bool:
     try:
-        # It waits for the lock of a backup, so that the lease is renewed as soon as rivals can write again.
+        # It waits for the lock of a backup, so that the lease is renewed as soon as other requests can write again.
         with _waiting_at_most(connection, id, 0, for_tables=False), connection.cursor() as cursor:
             # Without dashes, which MySQL and a project with has_native_uuid_field = False do not store.
             cursor.execute(_RENEW, (seconds, id.hex, owner_token.hex))

@@ -1,11 +1,11 @@
-"""Claim and seal with plain statements in a new session of PostgreSQL.
+"""Claim and seal with plain statements instead of SQL functions on a new PostgreSQL connection.
 
-A session loads PL/pgSQL and compiles each function when it first calls it. With ``CONN_MAX_AGE=0``, each request would
-pay for that. The statements here follow ``claim_v2.sql`` and ``seal_v1.sql``, but only for a key that is free or
-sealed. In any other case they change nothing, and the functions decide.
+Each server process loads PL/pgSQL and compiles each function when it first calls it. With ``CONN_MAX_AGE=0``, each
+request would pay for that. The statements here follow ``claim_v2.sql`` and ``seal_v1.sql``, but only for a key that is
+free or sealed. In any other case they change nothing, and the functions decide.
 
-A new session also pays for the first use of each cast and operator. That is why numbers are quoted, and why ``state``
-is compared as text.
+A new server process also pays for the first use of each cast and operator. That is why numbers are quoted, and why
+``state`` is compared as text.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from .round_trips import execute_after
 from .standbys import PRIMARY, primaries
 
 PLAIN_CLAIMS = 5
-"""A session that claims more keys, such as that of a command, is likely to last. The functions are faster there."""
+"""A connection that claims more keys, as in a command, is probably long-lived. The functions are faster there."""
 
 _SAVEPOINT = "idempotency_before_claim"
 _DEADLOCK = "40P01"
@@ -64,12 +64,12 @@ _SEALED_COLUMNS = (
     "response_body",
 )
 
-# The first search only spares retries the INSERT. So its upper bound may come from the clock of this machine, which
-# lets the planner leave out later partitions.
+# The first search only spares retries the INSERT. So its upper bound may come from the application server's clock,
+# which lets the planner leave out later partitions.
 _SEARCH = f"""
 SELECT set_config('django_idempotency.found', 'yes', true), {", ".join(_SEALED_COLUMNS)} FROM idempotency_key
 WHERE id = %(id)s AND (expires_at IS NULL OR expires_at > clock_timestamp() AND expires_at <= %(latest)s)
-"""  # noqa: S608 - nothing of a caller's
+"""  # noqa: S608 - no user input
 
 _INSERT = """
 INSERT INTO idempotency_key_in_flight (
@@ -85,8 +85,8 @@ ON CONFLICT (id) DO NOTHING RETURNING true
 # A transaction remembers the partitions that it has seen. This call makes it notice new ones.
 _NOTICE_PARTITIONS = "SELECT pg_partition_root('idempotency_key_sealed') IS NULL"
 
-# This search decides. As a statement of its own, it sees what a rival has sealed while the INSERT waited. It removes
-# the claim at once, because a COMMIT may follow in the same message.
+# This search decides. As a statement of its own, it sees what another request has sealed while the INSERT waited. It
+# removes the claim at once, because a COMMIT may follow in the same round trip.
 _SEARCH_AGAIN = """
 WITH sealed AS (SELECT FROM idempotency_key_sealed WHERE id = %(id)s), withdrawn AS (
     DELETE FROM idempotency_key_in_flight WHERE id = %(id)s AND owner_token = %(token)s AND EXISTS (SELECT FROM sealed)
@@ -116,7 +116,7 @@ WITH sealed AS (
 )
 SELECT current_setting('not sealed: lost') WHERE NOT EXISTS (SELECT FROM sealed);
 COMMIT
-"""  # noqa: S608 - nothing of a caller's
+"""  # noqa: S608 - no user input
 
 
 class NewConnectionStore(PostgresStore):
@@ -124,13 +124,13 @@ class NewConnectionStore(PostgresStore):
 
     def __init__(self, alias: str) -> None:
         super().__init__(alias)
-        # Behind a pooler, a new connection has an old session. The first claim of a process finds out.
+        # Behind a pooler, a new connection reuses a server process. The first claim of a process finds out.
         self._is_direct = False
         self._has_other_isolation = False
         self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
 
     def _is_new(self, connection: Any) -> bool:
-        """Return ``True`` if the session has probably not called the functions, and will end soon."""
+        """Return ``True`` if the server process has probably not called the functions, and will end soon."""
         return self._is_direct and 0 < self._claims.get(connection.connection.pgconn, 0) <= PLAIN_CLAIMS
 
     def _claim(
@@ -138,7 +138,7 @@ class NewConnectionStore(PostgresStore):
     ) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         # In autocommit, the claim is that of an operation, whose steps need the functions in any case.
-        if _is_kept(connection) or connection.get_autocommit() or not db.supports_multiple_statements(connection):
+        if _is_persistent(connection) or connection.get_autocommit() or not db.supports_multiple_statements(connection):
             return super()._claim(claim, silence, first, then, commits=commits)
         pgconn = connection.connection.pgconn
         self._claims[pgconn] = self._claims.get(pgconn, 0) + 1
@@ -158,7 +158,7 @@ class NewConnectionStore(PostgresStore):
             answer = super()._claim(claim, silence, first, then, commits=commits)
         self._has_other_isolation |= answer.verdict is Verdict.WRONG_ISOLATION
         # A pooler gives its clients process ids of its own.
-        self._is_direct = answer.session == pgconn.backend_pid and not self._has_other_isolation
+        self._is_direct = answer.backend_pid == pgconn.backend_pid and not self._has_other_isolation
         return answer
 
     def _send_seal_and_commit(self, cursor: Any, arguments: tuple[Any, ...], retention: float, lease: float) -> None:
@@ -178,7 +178,7 @@ class _RolledBack(Exception):
     """The statements have failed, and the transaction is as it was before them."""
 
 
-def _is_kept(connection: Any) -> bool:
+def _is_persistent(connection: Any) -> bool:
     """Return ``True`` if Django uses the connection for more than one request, ``False`` otherwise."""
     return bool(connection.settings_dict["CONN_MAX_AGE"] != 0 or connection.settings_dict["OPTIONS"].get("pool"))
 
@@ -200,14 +200,15 @@ def _claim_plainly(
             if sqlstate(error) == _DEADLOCK:
                 # If this claim waited again, the server could end the transaction of the owner instead.
                 return ClaimAnswer(Verdict.WAITED, primary=primaries.get(connection))
-            # The function tells a rival from a locked table, and can replay on a server that is read-only.
+            # The function can tell a concurrent claim from a locked table, and can replay on a server that is
+            # read-only.
             raise _RolledBack from None
         prepared, found, inserted, _, sealed = (_next_row(cursor) for _ in range(5))
-    session, primary, isolation, *_ = prepared
+    backend_pid, primary, isolation, *_ = prepared
     if inserted and not sealed:
-        return ClaimAnswer(Verdict.CLAIMED, session=session, primary=primary)
+        return ClaimAnswer(Verdict.CLAIMED, backend_pid=backend_pid, primary=primary)
     if found and isolation == "read committed" and (record := _read_sealed(claim, found[1:])):
-        return ClaimAnswer(Verdict.FOUND, record, session, primary)
+        return ClaimAnswer(Verdict.FOUND, record, backend_pid, primary)
     return None
 
 

@@ -1,7 +1,8 @@
-"""Keys in one plain table, through the ORM. Its primary key lets only one of several rivals claim a key.
+"""Keys in one plain table, through the ORM. Its primary key lets only one of several concurrent requests claim a key.
 
-This is the store for SQLite, which has one writer at a time, so rivals wait for the lock of the database. A claim that
-does not get it within the time-out of the connection is refused as unavailable. ``mariadb`` has what differs there.
+This is the store for SQLite, which has one writer at a time, so concurrent requests wait for the database lock. A claim
+that does not get it within the time-out of the connection is refused as unavailable. ``mariadb`` and ``flat`` subclass
+it.
 """
 
 from __future__ import annotations
@@ -78,12 +79,12 @@ class PortableStore:
         return ClaimAnswer(Verdict.FOUND if standing else Verdict.WAITED, standing)
 
     def _insert(self, row: IdempotencyKey) -> bool:
-        """Return ``False`` if a rival was first, ``True`` otherwise."""
+        """Return ``False`` if another request inserted the key first, ``True`` otherwise."""
         try:
             with transaction.atomic(using=self.alias):
                 self._keys.bulk_create([row])  # sends no signals
         except IntegrityError:
-            # If the session has ended since, the next statement says so. Django would call the block broken.
+            # If the connection was lost since, let the next query raise that error, not TransactionManagementError.
             transaction.set_rollback(False, using=self.alias)
             return False
         return True
@@ -108,7 +109,7 @@ class PortableStore:
         return None
 
     def _durably(self, lease: float) -> AbstractContextManager[None]:
-        """Surround a write whose COMMIT must come within ``lease``, and survive a crash. Here the server decides."""
+        """Wrap a write that must commit within ``lease`` and survive a crash. By default, rely on the server."""
         return nullcontext()
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
@@ -258,7 +259,7 @@ class PortableStore:
     def renew(self, connection: Any, leases: list[Lease]) -> set[UUID]:
         raise NotImplementedError
 
-    def sessions_in_transaction(self, connection: Any) -> set[int]:
+    def backend_pids_in_transaction(self, connection: Any) -> set[int]:
         return set()
 
     def _standing(self, id: UUID, now: datetime) -> Record | None:
@@ -291,12 +292,12 @@ class PortableStore:
         return taken == 1
 
 
-# How many claims a sweeper may lose to rivals before it gives up for this round.
+# How many claims a sweeper may lose to other workers before it gives up for this round.
 _TRIES = 20
 
 
 def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]:
-    # Not as variables of the seal, which an error report would show.
+    # A separate function keeps the body out of the local variables of seal(), which an error report would show.
     headers, body = write_response(id, response)
     return {"response_status": response.status, "response_headers": list(headers), "response_body": body}
 

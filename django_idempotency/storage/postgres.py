@@ -1,8 +1,9 @@
 """Keys on PostgreSQL, in a table with two levels of partitions.
 
 A claim needs several queries. They are in a function on the server, so that they take one round trip and their plans
-are kept for the session, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file is not
-edited: the next version of the function is a new file. ``new_connections`` does without them where that is faster.
+are cached by the server process, also behind PgBouncer. Each function is a file in ``migrations/sql/``. A released file
+is not edited: the next version of the function is a new file. ``new_connections`` does without them where that is
+faster.
 """
 
 from __future__ import annotations
@@ -81,14 +82,14 @@ _TAKE_STALE = _TAKE.format(condition=f"id = (SELECT k.id {_STALE} FOR UPDATE SKI
 _AS_SEEN = "id = %s AND owner_token = %s AND lease_expires_at = %s AND lease_expires_at <= clock_timestamp()"
 _TAKE_SEEN = _TAKE.format(condition=_AS_SEEN)
 _RELEASE_SEEN = (
-    f"DELETE FROM idempotency_key_in_flight WHERE {_AS_SEEN}"  # noqa: S608 - nothing of a caller's
+    f"DELETE FROM idempotency_key_in_flight WHERE {_AS_SEEN}"  # noqa: S608 - no user input
     " AND (%s OR (steps IS NULL AND mode <> 'atomic'))"
 )
 
 # The savepoint before the seal: a seal that fails never reaches COMMIT.
 BEFORE_SEAL = "idempotency_before_seal"
 
-# How often a statement is sent that meets a serialization failure each time.
+# How many times a statement is tried if it keeps hitting serialization failures.
 _TRIES = 20
 
 # A row may be locked because its owner is sealing it, or because its expired lease is being taken over. SKIP LOCKED
@@ -106,7 +107,7 @@ renewed AS (
 SELECT id FROM idempotency_key_in_flight JOIN lease USING (id, owner_token)
 """
 
-# Whether the transactions of a session begin as READ COMMITTED. Each session is asked once.
+# Whether a connection's transactions begin as READ COMMITTED. Each connection is queried once.
 _reads_committed: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
 
 _MILLISECONDS = {"": 1, "ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -143,17 +144,17 @@ class PostgresStore:
             then=then,
         )
         arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
-        answer, body, session, primary = self._row(statement, arguments, first=first, may_begin=then is not None)
+        answer, body, backend_pid, primary = self._row(statement, arguments, first=first, may_begin=then is not None)
         if answer.startswith("{"):
-            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), session, primary)
-        return ClaimAnswer(Verdict(answer), session=session, primary=primary)
+            return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), backend_pid, primary)
+        return ClaimAnswer(Verdict(answer), backend_pid=backend_pid, primary=primary)
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:
         # In autocommit, the statement is a transaction of its own. In most projects that is READ COMMITTED.
         answer = self.claim(claim)
         connection = connections[self.alias]
         if connection.connection.isolation_level is None:
-            # OPTIONS sets no level, so transactions have that of this statement. This saves them the question.
+            # OPTIONS sets no isolation level, so transactions use the same one as this statement. That saves a query.
             _reads_committed[connection.connection] = answer.verdict is not Verdict.WRONG_ISOLATION
         if answer.verdict is not Verdict.WRONG_ISOLATION or connection.in_atomic_block:
             return answer
@@ -182,7 +183,7 @@ class PostgresStore:
         if _reads_committed[driver]:
             return int(self._first_row(f"SELECT {_limit_silence(seconds)}")[0])
         self._limit_silence_without_query(seconds)
-        return None  # Leases are not renewed at this level, so nobody looks for the session.
+        return None  # Leases are not renewed at this level, so the backend pid is not needed.
 
     def _limit_silence_without_query(self, seconds: float) -> None:
         """Set the limit of ``limit_silence_v2``. A query would fix the snapshot before the view has its locks."""
@@ -242,7 +243,7 @@ class PostgresStore:
             if not stopped_before_commit(connection, BEFORE_SEAL) or self._must_repeat(connection, error):
                 raise without_arguments(error) from error.__cause__
             return False
-        except BaseException as error:  # noqa: BLE001 - a time limit, such as that of gunicorn or gevent
+        except BaseException as error:  # noqa: BLE001 - a worker timeout, as in gunicorn or gevent
             raise without_arguments(error) from None
         return True
 
@@ -346,7 +347,7 @@ class PostgresStore:
             cursor.execute(_RENEW, (list(ids), list(tokens), [float(each) for each in seconds]))
             return {row[0] for row in cursor.fetchall()}
 
-    def sessions_in_transaction(self, connection: Any) -> set[int]:
+    def backend_pids_in_transaction(self, connection: Any) -> set[int]:
         with connection.cursor() as cursor:
             # Every role can read this view, which is not so with the times in pg_stat_activity.
             cursor.execute("SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock'")
@@ -369,8 +370,8 @@ class PostgresStore:
             return cursor.fetchone()
 
 
-# The values of a policy are part of the text, which the driver caches. As arguments, they would take each request as
-# long again as its own arguments do. Ids and numbers travel as text, which spares both sides a conversion.
+# A policy's values are part of the SQL text, which the driver caches. Passing them as parameters would double the time
+# that each request spends on parameters. Ids and numbers are sent as text, which saves both sides a conversion.
 
 
 @lru_cache
@@ -385,8 +386,8 @@ def _claim_statement(
     then: str | None,
 ) -> str:
     terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {milliseconds(max_wait)}, '{retention:f} s'"
-    session = "pg_backend_pid()" if silence is None else _limit_silence(silence)
-    claim = f"SELECT answer, body, {session}, {PRIMARY} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
+    backend_pid = "pg_backend_pid()" if silence is None else _limit_silence(silence)
+    claim = f"SELECT answer, body, {backend_pid}, {PRIMARY} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
     return f"{claim}; {then}" if then else claim
 
 

@@ -1,7 +1,7 @@
-"""Keep what a project resets after a handler, such as the tenant that it has chosen by ``SET`` before the claim.
+"""Repeat a project's ``RESET`` statements after a rollback, so that a tenant cannot leak into the next request.
 
-PostgreSQL undoes a ``RESET`` with its transaction. After a released key, the next request on that connection would have
-the tenant of this one.
+A project may choose a tenant with ``SET`` before the claim, and ``RESET`` it after the handler. Releasing the key rolls
+back the transaction, and PostgreSQL undoes the ``RESET`` with it. The connection would then keep the tenant.
 """
 
 from __future__ import annotations
@@ -16,11 +16,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
-from .transaction_state import send_past_wrappers
+from .transaction_state import execute_unwrapped
 
 logger = logging.getLogger("django_idempotency")
 
-# No SET of a value: the project may have rolled one back on purpose, and django-tenants remembers what it has sent.
+# A SET to a value is never repeated: the project may have rolled one back on purpose, and django-tenants remembers what
+# it has sent.
 _RESET = re.compile(
     r"""\s*(
         RESET \s [^;]*
@@ -33,7 +34,7 @@ _SETTING = re.compile(r'(^|;)\s*(RE)?SET\s|\bset_config"?\s*\(', re.IGNORECASE)
 
 
 class Resets:
-    """Notes each statement that resets a setting, to repeat it after the transactions."""
+    """Records each statement that resets a setting, to repeat it after the transactions."""
 
     def __init__(self) -> None:
         self._watched: list[BaseDatabaseWrapper] = []
@@ -43,7 +44,7 @@ class Resets:
         self.stop_watching()
         self._watched = [each for each in connections if each.vendor == "postgresql"]
         for connection in self._watched:
-            # Not last: a block of execute_wrapper() that the project has opened earlier removes the last one.
+            # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
             db.wrappers_of(connection).insert(0, self._note)
 
     def stop_watching(self) -> None:
@@ -54,7 +55,7 @@ class Resets:
         for connection, sql in self._noted:
             if not cannot_commit(connection):  # Otherwise, the settings end with the connection or its transaction.
                 try:
-                    send_past_wrappers(connection, sql)
+                    execute_unwrapped(connection, sql)
                 except DatabaseFailure:
                     logger.exception("A setting of a connection could not be reset, so the connection is closed.")
                     connection.close()
@@ -63,7 +64,8 @@ class Resets:
         connection = context["connection"]
         if many:
             return execute(sql, params, many, context)
-        if cannot_commit(connection):  # The statement will fail. Without a key, there might be no transaction.
+        # Record the statement although it will fail: without a key, it might have run outside any transaction.
+        if cannot_commit(connection):
             self._read(connection, sql, params)
             return execute(sql, params, many, context)
         result = execute(sql, params, many, context)

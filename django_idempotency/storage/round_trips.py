@@ -1,7 +1,7 @@
-"""Send several statements in one message, which saves a claim and a seal their round trips.
+"""Send several statements in one message to the server, to save round trips when claiming and sealing.
 
-BEGIN travels with the claim, and so does the savepoint that undoes a view's writes and keeps the claim. In LEASED mode,
-the COMMIT of the claim and the next BEGIN do as well. COMMIT travels with the seal.
+BEGIN is sent with the claim, and so is the savepoint that can undo a view's writes while keeping the claim. In LEASED
+mode, so are the claim's COMMIT and the next BEGIN. The final COMMIT is sent with the seal.
 
 Where a connection takes one statement at a time, each statement has a round trip of its own.
 """
@@ -33,7 +33,7 @@ def execute_after(cursor: Any, statement: str, arguments: Arguments, *, first: s
     :param first: another statement to send before it.
     :param may_begin: BEGIN may be sent with the statement, if it has not been sent before.
     """
-    # Ask now: to open the cursor may have sent a statement, such as the SET search_path of django-tenants.
+    # Check only now: opening the cursor may have sent a statement, such as the SET search_path of django-tenants.
     if may_begin and awaits_begin(cursor.db):
         execute_with_begin(cursor, statement, arguments)
     elif first:
@@ -50,8 +50,8 @@ def may_send_commit(connection: BaseDatabaseWrapper) -> bool:
         supports_multiple_statements(connection)
         and driver.pgconn.transaction_status == IN_TRANSACTION
         and not is_in_own_block(driver)
-        # A server that has sent something has probably ended the session. The next statement finds out, and if that is
-        # no COMMIT, it is certain that nothing was committed.
+        # Unread data probably means that the server has closed the connection. If the statement that finds out has no
+        # COMMIT with it, we know for certain that nothing was committed.
         and not _has_something_to_read(driver.pgconn.socket)
     )
 

@@ -25,7 +25,7 @@ FUNCTIONS = (
 )
 """The functions that this version calls on PostgreSQL."""
 
-_OF_FORMAT_1 = "idempotency_tombstone"
+_FORMAT_1_TABLE = "idempotency_tombstone"
 
 
 def is_missing(error: Exception) -> bool:
@@ -41,7 +41,7 @@ def advise_if_missing(error: Exception, alias: str) -> str:
 def explain_schema(connection: BaseDatabaseWrapper) -> str:
     """Return how the schema differs from what this version expects, and what to do about it."""
     with suppress(DatabaseFailure), transaction.atomic(using=connection.alias):
-        if _OF_FORMAT_1 in connection.introspection.table_names(include_views=True):
+        if _FORMAT_1_TABLE in connection.introspection.table_names(include_views=True):
             return _explain_format_1(connection.alias)
         loader = MigrationLoader(connection)
         unknown = loader.applied_migrations.keys() - loader.disk_migrations.keys()
@@ -51,13 +51,13 @@ def explain_schema(connection: BaseDatabaseWrapper) -> str:
 
 
 def refuse_format_1(sqlite: BaseDatabaseWrapper) -> None:
-    """Call this before a process uses keys on SQLite. No statement would fail there, and no record would be found.
+    """Check for the tables of format 1 on SQLite, where queries would succeed but find none of the old records.
 
     :raises StoreUnavailable: the database has not been converted.
     """
     sqlite.ensure_connection()
-    with sqlite.wrap_database_errors:  # Past Django, or the first test of a project would count one more query.
-        if sqlite.connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", [_OF_FORMAT_1]).fetchall():
+    with sqlite.wrap_database_errors:  # Bypass Django's cursor, or assertNumQueries() would count this query.
+        if sqlite.connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", [_FORMAT_1_TABLE]).fetchall():
             raise StoreUnavailable(_explain_format_1(sqlite.alias))
 
 

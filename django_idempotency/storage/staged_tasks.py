@@ -31,7 +31,7 @@ _ADD = f"""
 INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error)
 VALUES (%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')
 RETURNING {PRIMARY}
-"""  # noqa: S608 - nothing of a caller's
+"""  # noqa: S608 - no user input
 
 
 def add(alias: str, row: StagedTask) -> None:
@@ -50,7 +50,7 @@ def add(alias: str, row: StagedTask) -> None:
 def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID] = ()) -> list[StagedTask]:
     """Return a batch of tasks, and hide it from other sweepers for a while.
 
-    :param without: the names of tasks to leave.
+    :param without: the names of tasks to skip.
     :param own: take only these tasks, which the caller has staged, unless a sweeper has taken or tried them.
     """
     wanted = Q(pk__in=own, failures=0, due_at__lte=_in(_LEFT_TO_SENDER)) if own else Q(due_at__lte=Now())

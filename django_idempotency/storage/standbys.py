@@ -1,6 +1,6 @@
 """Wait until a synchronous standby of PostgreSQL has what a connection has written or read.
 
-A COMMIT becomes visible without the standby if its wait is cancelled, its session ends, or the server restarts. A
+A COMMIT becomes visible without the standby if its wait is cancelled, its connection is lost, or the server restarts. A
 standby receives commits in order, so one more COMMIT whose wait succeeds vouches for all before it.
 """
 
@@ -31,12 +31,12 @@ PRIMARY = (
     "CASE WHEN current_setting('synchronous_standby_names') <> '' "
     f"AND current_setting('synchronous_commit') NOT IN ('local', 'off') THEN {_SERVER} END"
 )
-"""SQL that identifies the server if its commits wait for a standby. It travels with statements that are sent anyway."""
+"""SQL that identifies the server if its commits wait for a standby. It is added to queries that are sent anyway."""
 
 primaries: WeakKeyDictionary[BaseDatabaseWrapper, str | None] = WeakKeyDictionary()
 """The last value of ``PRIMARY`` on each connection."""
 
-# Only a transaction that has written to the log waits. A message does so without a table or a lock.
+# Only a transaction that has written to the WAL waits. A logical message does so without a table or a lock.
 _COMMIT = (
     f"SELECT {_SERVER}, set_config('client_min_messages', 'warning', true), "
     "pg_logical_emit_message(true, 'django_idempotency', '')"
@@ -69,7 +69,7 @@ def require_replicated(connection: BaseDatabaseWrapper) -> None:
 
 
 def _find_doubt(connection: BaseDatabaseWrapper, primary: str) -> str | None:
-    """Commit a transaction. Return why that proves nothing, or None."""
+    """Commit a transaction. Return None if a standby has confirmed it, or else the reason to doubt that."""
     connection.ensure_connection()
     driver: Any = connection.connection
     warned_by: list[str] = []
@@ -80,11 +80,11 @@ def _find_doubt(connection: BaseDatabaseWrapper, primary: str) -> str | None:
     driver.add_notice_handler(note)
     try:
         with connection.wrap_database_errors:
-            # By libpq, because neither statement_timeout nor a cursor can limit the wait of a COMMIT.
+            # Use libpq directly, because neither statement_timeout nor a cursor can limit the wait of a COMMIT.
             driver.pgconn.send_query(_COMMIT)
             results = _read_results(driver.pgconn)
             if results is None:
-                driver.cancel_safe(timeout=LONGEST_WAIT)  # The session would wait on, even without its client.
+                driver.cancel_safe(timeout=LONGEST_WAIT)  # The server process would keep waiting after a disconnect.
                 if _read_results(driver.pgconn) is None:
                     connection.close()
                 return f"no answer within {LONGEST_WAIT:g} s"

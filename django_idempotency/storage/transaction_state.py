@@ -19,7 +19,7 @@ from ..internals.psycopg import ACTIVE, IDLE, IN_TRANSACTION, UNKNOWN, status_of
 logger = logging.getLogger("django_idempotency")
 
 
-def commits_by_hand(connection: BaseDatabaseWrapper) -> bool:
+def is_autocommit_off(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the project has switched autocommit off, so that ``atomic()`` would end without a COMMIT."""
     return not connection.in_atomic_block and not connection.get_autocommit()
 
@@ -33,7 +33,7 @@ def find_last_commit() -> str | None:
 
 
 def has_lost_connection(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the server has ended the session of the open transaction, ``False`` otherwise."""
+    """Return ``True`` if the server has closed the connection of the open transaction, ``False`` otherwise."""
     if db.was_closed(connection):  # by the view itself
         return False
     status = status_of(connection)
@@ -60,7 +60,7 @@ def is_used(connection: BaseDatabaseWrapper) -> bool:
 def require_commit(connection: BaseDatabaseWrapper, *, is_next: bool = True) -> None:
     """Check that a COMMIT will commit. For a broken transaction, Django and PostgreSQL roll back silently.
 
-    :param is_next: it is the next statement. Only then can MariaDB be asked whether it has rolled back anything.
+    :param is_next: the COMMIT is the next statement. Only then can a silent rollback on MariaDB be detected.
     :raises BrokenTransaction: the transaction is broken, or has ended already.
     """
     status = status_of(connection)
@@ -85,7 +85,7 @@ def check_constraints(connection: BaseDatabaseWrapper) -> None:
     """
     # Behind a pooler, a first statement would wait for a connection that the view has not needed.
     if status_of(connection) == IN_TRANSACTION:
-        send_past_wrappers(connection, "SET CONSTRAINTS ALL IMMEDIATE")
+        execute_unwrapped(connection, "SET CONSTRAINTS ALL IMMEDIATE")
 
 
 @contextmanager
@@ -101,8 +101,8 @@ def not_left_open(connection: BaseDatabaseWrapper) -> Iterator[None]:
 def close_if_left_open(connection: BaseDatabaseWrapper) -> None:
     """Close the connection if a transaction that has ended with an error is still open.
 
-    Django leaves it open if a signal or a time limit interrupts COMMIT or ROLLBACK. Later statements would then read
-    what nobody has committed.
+    Django leaves it open if a signal or a worker timeout interrupts COMMIT or ROLLBACK. Later statements would then
+    read what nobody has committed.
     """
     is_open = connection.connection is not None and not connection.in_atomic_block
     if is_open and connection.get_autocommit() != connection.settings_dict["AUTOCOMMIT"]:
@@ -124,10 +124,9 @@ def transaction_on(connection: BaseDatabaseWrapper) -> Iterator[None]:
 
 @contextmanager
 def time_limit(alias: str, setting: str = "lock_timeout", seconds: float = 2.0) -> Iterator[None]:
-    """Read in this block with a time limit of PostgreSQL.
+    """Run the read-only queries in this block under a PostgreSQL timeout. On other databases, do nothing.
 
-    Monitoring reads again and again. If each time it waited for a table that somebody has locked, it would take all
-    connections.
+    Monitoring polls. If every poll waited for a locked table, the server would run out of connections.
     """
     if connections[alias].vendor != "postgresql":
         yield
@@ -151,13 +150,13 @@ _NO_SAVEPOINT = 1305
 
 
 def mark_beginning(connection: BaseDatabaseWrapper) -> None:
-    """Call this when a transaction for the code of the project has begun.
+    """Call this when a transaction for project code has begun.
 
-    On MariaDB, it marks the beginning for :func:`require_same_transaction`, unless the transaction is inside another one.
+    On MariaDB, it sets a savepoint for :func:`require_same_transaction`, unless the transaction is inside another one.
     """
     db.forget_schema(connection)
     if connection.vendor == "mysql" and len(blocks := db.read_nesting(connection).blocks) == 1:
-        send_past_wrappers(connection, f"SAVEPOINT {_BEGINNING}")
+        execute_unwrapped(connection, f"SAVEPOINT {_BEGINNING}")
         _marked.add(blocks[0])
 
 
@@ -167,14 +166,14 @@ def require_same_transaction(connection: BaseDatabaseWrapper) -> None:
     InnoDB ends a deadlock by rolling back a whole transaction, and the next statement silently begins another one. Code
     that catches the error would lose its first writes and keep the later ones.
 
-    :raises BrokenTransaction: it is another one.
+    :raises BrokenTransaction: the marked transaction has ended.
     """
     if connection.vendor != "mysql":
         return
     blocks, savepoints = db.read_nesting(connection)
     # Releasing the mark would release all savepoints. This is called again when they have ended.
     if not any(savepoints) and blocks and blocks[0] in _marked:
-        release_savepoint(connection, lambda: send_past_wrappers(connection, f"RELEASE SAVEPOINT {_BEGINNING}"))
+        release_savepoint(connection, lambda: execute_unwrapped(connection, f"RELEASE SAVEPOINT {_BEGINNING}"))
         mark_beginning(connection)
 
 
@@ -193,7 +192,7 @@ def release_savepoint(connection: BaseDatabaseWrapper, release: Callable[[], Non
         raise BrokenTransaction from error
 
 
-def send_past_wrappers(connection: Any, statement: str) -> None:
-    """Run a statement that no code of the project notices: it could run others after it, and break a transaction."""
+def execute_unwrapped(connection: Any, statement: str) -> None:
+    """Run a statement without the project's execute wrappers, whose own queries could break the transaction."""
     with connection.wrap_database_errors, connection.connection.cursor() as cursor:
         cursor.execute(statement)

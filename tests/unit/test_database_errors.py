@@ -7,7 +7,7 @@ from django.db import InternalError, OperationalError
 from psycopg.errors import InternalError_, OperatorIntervention, TooManyConnections
 from psycopg.pq import DiagnosticField
 
-from django_idempotency.storage.errors import is_cut_short, is_out_of_reach
+from django_idempotency.storage.errors import is_connection_failure, is_cut_short
 
 
 def caused(error, cause):
@@ -17,8 +17,8 @@ def caused(error, cause):
 
 def test_an_internal_error_ends_the_session_if_it_is_fatal_as_that_of_pgpool():
     fatal, other = (InternalError_(info={DiagnosticField.SEVERITY: each}) for each in (b"FATAL", b"ERROR"))
-    assert is_out_of_reach(caused(InternalError(), fatal))
-    assert not is_out_of_reach(caused(InternalError(), other))
+    assert is_connection_failure(caused(InternalError(), fatal))
+    assert not is_connection_failure(caused(InternalError(), other))
 
 
 def test_pgpool_ends_a_session_that_is_idle_and_one_whose_server_has_reset_the_connection():
@@ -26,13 +26,13 @@ def test_pgpool_ends_a_session_that_is_idle_and_one_whose_server_has_reset_the_c
         info={DiagnosticField.SEVERITY: b"ERROR", DiagnosticField.SOURCE_FILE: b"pool_process_query.c"}
     )
     reset = InternalError_(info={DiagnosticField.SEVERITY: b"ERROR", DiagnosticField.SOURCE_FILE: b"pool_stream.c"})
-    assert is_out_of_reach(caused(OperationalError(), idle))
-    assert is_out_of_reach(caused(InternalError(), reset))
+    assert is_connection_failure(caused(OperationalError(), idle))
+    assert is_connection_failure(caused(InternalError(), reset))
 
 
 def test_odyssey_ends_a_session_that_finds_its_pool_busy_and_the_server_sees_nothing():
     busy = caused(OperationalError(), TooManyConnections())
-    assert (is_out_of_reach(busy), is_cut_short(busy)) == (True, False)
+    assert (is_connection_failure(busy), is_cut_short(busy)) == (True, False)
 
 
 @pytest.mark.wide
@@ -47,7 +47,7 @@ def test_odyssey_ends_a_session_that_finds_its_pool_busy_and_the_server_sees_not
     ],
 )
 def test_mariadb_is_out_of_reach_if_it_cannot_set_up_a_session(error):
-    assert is_out_of_reach(caused(OperationalError(), Exception(*error)))
+    assert is_connection_failure(caused(OperationalError(), Exception(*error)))
 
 
 def test_an_error_of_the_project_is_not_inspected():
@@ -57,4 +57,4 @@ def test_an_error_of_the_project_is_not_inspected():
         def __getattr__(self, name):
             raise KeyError(name)
 
-    assert not is_out_of_reach(caused(ValueError(), OfSdk()))
+    assert not is_connection_failure(caused(ValueError(), OfSdk()))

@@ -1,4 +1,4 @@
-"""What Django notes about the transaction of a connection: its blocks, its errors and its hooks.
+"""Django's private transaction state on a connection: atomic blocks, error flags and ``on_commit`` hooks.
 
 A claim begins and ends its transaction in different calls, and must know whether the end will commit. Django's public
 functions tell neither which block they will end, nor that they will roll back silently.
@@ -29,15 +29,16 @@ def read_nesting(connection: BaseDatabaseWrapper) -> Nesting:
     return Nesting([*connection.atomic_blocks], [*connection.savepoint_ids])
 
 
-def is_as_left(connection: BaseDatabaseWrapper, nesting: Nesting) -> bool:
+def matches_nesting(connection: BaseDatabaseWrapper, nesting: Nesting) -> bool:
     """Return ``True`` if these blocks and savepoints are open, and no ``copy()`` or ``stream()`` is unfinished."""
     return (connection.atomic_blocks, connection.savepoint_ids) == nesting and status_of(connection) != ACTIVE
 
 
 def pin(connection: Any) -> tuple[Nesting, Nesting]:
-    """Let no end of a block commit until :func:`rewind`. Return the nesting before and after.
+    """Prevent ``Atomic.__exit__()`` from committing until :func:`rewind`. Return the nesting before and after.
 
-    Django commits when its list of savepoints is empty. With one more entry there, it runs out of blocks first.
+    Django commits when a block exits while ``savepoint_ids`` is empty. An extra entry keeps the list from being empty,
+    even if project code exits our block.
     """
     blocks, savepoints = [*connection.atomic_blocks], connection.savepoint_ids
     savepoints.append(None)
@@ -48,7 +49,7 @@ def rewind(connection: BaseDatabaseWrapper, nesting: Nesting) -> None:
     """Roll back the blocks that have begun since ``nesting``, and make its innermost one the next to end."""
     for left_open in reversed(connection.atomic_blocks[len(nesting.blocks) :]):
         if len(connection.atomic_blocks) == 1:
-            connection.savepoint_ids.clear()  # A pin would keep the transaction open.
+            connection.savepoint_ids.clear()  # The entry that pin() added would keep the transaction open.
         left_open.__exit__(*ROLL_BACK)
     connection.atomic_blocks[:], connection.savepoint_ids[:] = nesting
 
@@ -73,7 +74,7 @@ def began_in_autocommit(connection: BaseDatabaseWrapper) -> bool:
 
 
 def enter_closed(connection: BaseDatabaseWrapper, atomic: transaction.Atomic) -> None:
-    """Open a block while the database is down. Django ends that of a closed connection without asking for another."""
+    """Enter a block while the database is down. Marked as closed, it can be exited without reconnecting."""
     connection.in_atomic_block = connection.closed_in_transaction = True
     connection.atomic_blocks.append(atomic)
 
@@ -82,17 +83,20 @@ def cannot_commit(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the open transaction can only roll back, even if the view has caught the error."""
     if connection.needs_rollback or connection.closed_in_transaction or connection.connection is None:
         return True
-    # The other databases undo only the statement that failed. If MariaDB undid more, ``require_same_transaction`` notices.
+    # Other databases undo only the failed statement. If MariaDB undid more, require_same_transaction() detects it.
     return status_of(connection) in {IN_ERROR, UNKNOWN}
 
 
 def was_closed(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if ``close()`` was called in the transaction. That is no outage."""
+    """Return ``True`` if ``close()`` was called inside the transaction, as opposed to the connection being lost."""
     return connection.closed_in_transaction
 
 
 def had_errors(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` after an error other than wrong data, even if it was caught. A rollback forgets it."""
+    """Return ``True`` after a database error other than ``DataError`` or ``IntegrityError``, even a caught one.
+
+    Rolling back the transaction clears the flag.
+    """
     return connection.errors_occurred
 
 
@@ -105,7 +109,7 @@ def close_after_request(connection: BaseDatabaseWrapper) -> None:
 
 
 def forget_schema(connection: BaseDatabaseWrapper) -> None:
-    """Make django-tenants choose the schema again. Behind PgBouncer, each transaction can have another session."""
+    """Make django-tenants set the schema again. PgBouncer may give each transaction another server process."""
     if hasattr(connection, "search_path_set_schemas"):
         connection.search_path_set_schemas = None
 
@@ -119,7 +123,7 @@ def hooks_of(connection: BaseDatabaseWrapper) -> list[Any]:
 
 
 def wrappers_of(connection: BaseDatabaseWrapper) -> list[Any]:
-    """Return Django's own list of ``execute_wrapper()``, whose blocks can only end in the order of their nesting."""
+    """Return Django's list of execute wrappers. The public ``execute_wrapper()`` can only remove the last one."""
     return connection.execute_wrappers
 
 
@@ -129,11 +133,11 @@ def count_savepoints(connection: BaseDatabaseWrapper) -> int:
 
 
 def supports_multiple_statements(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if one message can have several statements, ``False`` otherwise."""
+    """Return ``True`` if several statements can be sent in one ``execute()`` call, ``False`` otherwise."""
     return (
         connection.vendor == "postgresql"
         # Only cursors that bind parameters on the client have this method. Others cannot send a second statement.
         and hasattr(getattr(connection.connection, "cursor_factory", None), "mogrify")
-        # A wrapper may add a statement, as pghistory does, whose result would be taken for that of ours.
+        # An execute wrapper, such as pghistory's, may add a statement whose result would be mistaken for ours.
         and not connection.execute_wrappers
     )

@@ -1,10 +1,11 @@
-"""Methods of a connection that are replaced while a claim runs, because Django has no hook in front of them.
+"""Connection methods that are patched while a claim runs, because Django has no hook that runs before them.
 
-``connect`` would leave the transaction, and what the view writes next would commit before any check could refuse it.
+``connect`` would abandon the open transaction, and what the view writes next would commit before any check could refuse
+it.
 
 ``chunked_cursor`` serves ``QuerySet.iterator()``. The garbage collector closes an unfinished one at any time, perhaps
 in another request. Django then closes a cursor that has ended with its transaction, and that error silently breaks the
-present one. Or it waits for ever for a lock of the driver that its own thread holds.
+present one. It can also deadlock on a driver lock that its own thread holds.
 """
 
 from __future__ import annotations
@@ -24,32 +25,32 @@ class Patches:
     is_ending = False
     """Whether the transactions of the claim are about to end, or have ended."""
 
-    _lasting: WeakSet[Any] | None = None
-    """The cursors that were opened outside a transaction."""
+    _holdable_cursors: WeakSet[Any] | None = None
+    """The server-side cursors that were opened outside a transaction (``WITH HOLD``)."""
 
     def __init__(self) -> None:
         self._replaced: dict[tuple[BaseDatabaseWrapper, str], Callable[[], Any] | None] = {}
 
     def apply(self, connection: BaseDatabaseWrapper, connect: Callable[..., None]) -> None:
-        """:param connect: it is called with the connection and its own ``connect``."""
+        """:param connect: the replacement, which is called with the connection and its original ``connect``."""
         wrappers: dict[str, Callable[..., Any]] = {"connect": connect}
         if connection.vendor == "postgresql":
             wrappers["chunked_cursor"] = self._open
-            if not type(connection).__module__.startswith("django."):  # an engine for tenants, perhaps
-                wrappers["savepoint_rollback"] = _roll_back_without_trace
+            if not type(connection).__module__.startswith("django."):  # possibly a multi-tenant backend
+                wrappers["savepoint_rollback"] = _roll_back_keeping_error_flag
         for method, wrapper in wrappers.items():
             self._replaced[connection, method] = vars(connection).get(method)
             vars(connection)[method] = partial(wrapper, connection, getattr(connection, method))
 
     def remove(self, *, has_failed: bool) -> None:
-        """:param has_failed: no stream of a response reads from the cursors any more."""
+        """:param has_failed: close the remaining cursors too, since no streaming response will read from them."""
         self.is_ending = True
         while self._replaced:
             (connection, method), before = self._replaced.popitem()
             vars(connection).pop(method, None)
-            if before is not None:  # That of an outer claim, or of a profiler.
+            if before is not None:  # Restore the patch of an outer claim or a profiler.
                 vars(connection)[method] = before
-        for cursor in [*self._lasting] if has_failed and self._lasting else ():
+        for cursor in [*self._holdable_cursors] if has_failed and self._holdable_cursors else ():
             # Otherwise, the connection is closed, or back in its pool.
             if cursor.connection is cursor.db.connection:
                 with suppress(DatabaseFailure), cursor.db.wrap_database_errors:
@@ -59,8 +60,8 @@ class Patches:
     def _open(self, connection: BaseDatabaseWrapper, open_cursor: Callable[[], Any]) -> Any:
         cursor = open_cursor()
         if not connection.in_atomic_block:
-            self._lasting = self._lasting or WeakSet()
-            self._lasting.add(cursor)
+            self._holdable_cursors = self._holdable_cursors or WeakSet()
+            self._holdable_cursors.add(cursor)
             return cursor
         block, savepoints = connection.atomic_blocks[-1], [*connection.savepoint_ids]
         thread = threading.get_ident()
@@ -74,7 +75,8 @@ class Patches:
             may_send = is_in_block and not self.is_ending and threading.get_ident() == thread
             try:
                 if may_send and not cursor.connection.lock.locked():  # The collector may interrupt another query.
-                    with connection.wrap_database_errors:  # It notes an error, which Python may ignore in a generator.
+                    # This sets errors_occurred, even if Python ignores the exception while it finalizes a generator.
+                    with connection.wrap_database_errors:
                         close()
             finally:
                 close_silently()
@@ -83,11 +85,11 @@ class Patches:
         return cursor
 
 
-def _roll_back_without_trace(connection: BaseDatabaseWrapper, roll_back: Callable[[str], None], sid: str) -> None:
-    """Roll back to a savepoint. If that succeeds, Django has noted no error that it had not noted before.
+def _roll_back_keeping_error_flag(connection: BaseDatabaseWrapper, roll_back: Callable[[str], None], sid: str) -> None:
+    """Roll back to a savepoint, and leave ``errors_occurred`` unchanged if that succeeds.
 
-    django-tenants sends a SET first, which fails in a broken transaction. A violated constraint would then look like an
-    error that may pass, and the refusal of the view would not be sealed.
+    django-tenants sends a SET first, which fails in a broken transaction. A violated constraint would then look like a
+    temporary error, and the view's error response would not be sealed.
     """
     errors_occurred = connection.errors_occurred
     roll_back(sid)
@@ -95,7 +97,7 @@ def _roll_back_without_trace(connection: BaseDatabaseWrapper, roll_back: Callabl
 
 
 def _build_silent_close(cursor: Any) -> Callable[[], None]:
-    """Return a function that closes a cursor of the server without a statement and without a lock."""
+    """Return a function that closes a server-side cursor locally, without sending SQL or taking a lock."""
     from psycopg import Cursor  # It is not installed for other databases.
 
     return partial(Cursor.close, cursor.cursor)

@@ -16,8 +16,8 @@ def has_opted_out(view: object, alias: str) -> bool:
 def find_wrapped(blocks: Mapping[str, list[Any]], match: object) -> Any:
     """Return the view that Django has put into these blocks, or None if it has not opened them for this ``match``.
 
-    Only the stack can tell: a batch may set the ``resolver_match`` of its items, which would then commit its block.
-    If the batch failed later, its retry would write the first half again.
+    Only the call stack can tell. A batch view may set ``resolver_match`` on its subrequests, which would then commit
+    the batch's transaction. If the batch failed later, its retry would repeat the committed writes.
     """
     frame = inspect.currentframe()
     while frame := frame and frame.f_back:

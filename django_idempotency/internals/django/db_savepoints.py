@@ -12,7 +12,7 @@ from .db import COMMIT, ROLL_BACK
 
 
 class SentSavepoint:
-    """A savepoint that is sent with another statement: put ``statement`` behind it, then call ``enter``."""
+    """A savepoint that is sent with another statement: append ``statement`` to it, then call ``enter``."""
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self._connection = connection
@@ -51,14 +51,15 @@ class NestedSavepoint:
     def enter(self) -> None:
         atomic = transaction.atomic(using=self._connection.alias)
         atomic.__enter__()
-        self._atomic = atomic  # Not earlier: to leave a block that was never entered would end the one around it.
+        self._atomic = atomic  # Only after entering: exiting a block that was never entered would end the outer one.
 
     def undo(self) -> None:
         self.leave(rolling_back=True)
         self.enter()
-        # If the rollback fails, Django marks the transaction. The mark must stay if a wrapper is the cause, or the
-        # writes would be sealed. After an error of the database, such as a deadlock of MariaDB, or without a
-        # connection, the key is released instead. An exception handler may then try to use the database.
+        # If the rollback fails, Django sets needs_rollback. The flag must stay if an execute wrapper caused the
+        # failure, or the writes would commit with the seal. After a database error, such as a MariaDB deadlock, or on a
+        # closed connection, the key is released anyway. Clear the flag then, so that an exception handler can try its
+        # queries.
         if self._connection.errors_occurred or self._connection.closed_in_transaction:
             self._connection.needs_rollback = False
 

@@ -26,7 +26,7 @@ from django_idempotency.monitoring.history import add_counts
 from django_idempotency.retention import chunks, pruning
 from django_idempotency.storage import galera, staged_tasks
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
-from django_idempotency.storage.errors import is_out_of_reach, transient_cause
+from django_idempotency.storage.errors import is_connection_failure, transient_cause
 from django_idempotency.storage.transaction_state import require_same_transaction
 from tests.support.backends import on_mariadb
 from tests.support.crowds import Crowd
@@ -208,14 +208,14 @@ def test_a_session_that_ends_at_a_duplicate_is_an_outage(keys, rival):
 
     with connections[keys.alias].execute_wrapper(meet_a_rival_and_end), pytest.raises(OperationalError) as ended:
         keys.claim(claim)
-    assert is_out_of_reach(ended.value)
+    assert is_connection_failure(ended.value)
 
 
 def test_a_server_that_refuses_the_connection_is_out_of_reach(backend):
     alias = backend.laboratory.session(PASSWORD="wrong")
     with pytest.raises(OperationalError) as refused:
         connections[alias].ensure_connection()
-    assert is_out_of_reach(refused.value)
+    assert is_connection_failure(refused.value)
 
 
 def test_nobody_waits_to_take_or_to_renew_a_claim_that_is_being_sealed(keys, rival):
@@ -371,7 +371,7 @@ def test_a_server_that_refuses_the_account_is_out_of_reach(backend, options):
             lab.do("SELECT 1", alias=lab.session(USER=role, PASSWORD=""))
     finally:
         lab.do(f"DROP USER {role}", alias=owner)
-    assert is_out_of_reach(refused.value)
+    assert is_connection_failure(refused.value)
 
 
 def test_callers_whose_names_differ_in_case_or_in_a_space_are_others(keys):
@@ -550,7 +550,7 @@ def test_a_session_that_the_server_has_ended_as_idle_is_out_of_reach(backend, ke
     eventually(lambda: not lab.ask("SELECT 1 FROM information_schema.processlist WHERE id = %s", session), "it ends")
     with pytest.raises(OperationalError) as ended:
         rival.store.now()
-    assert is_out_of_reach(ended.value)
+    assert is_connection_failure(ended.value)
 
 
 @pytest.mark.wide
