@@ -13,8 +13,8 @@ from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from tests.support.workshops import run_once
 
+from .phased_helpers import Outside, lapse, payment, three_lines
 from .site import Site, assert_replays, effect, problem, records, rows
-from .test_phased import Outside, lapse, payment, three_lines
 from .ways import viewset
 
 

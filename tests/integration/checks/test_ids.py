@@ -1,0 +1,38 @@
+"""Each system check is documented and tested, and the example project passes them all."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+import django_idempotency
+from django_idempotency.checks import check_settings, check_views
+from tests.support.walkthrough import REPOSITORY
+
+pytestmark = pytest.mark.wide
+
+
+IDS = re.findall(
+    r"\n### ([EW]\d{3})\n\n(?:Error|Warning): ", (REPOSITORY / "docs/reference/checks.md").read_text(encoding="utf-8")
+)
+
+
+def test_every_id_has_a_heading_and_every_heading_an_id():
+    """One that is missing would be a message without an explanation."""
+    folder = Path(django_idempotency.__file__).parent / "checks"
+    sources = "\n".join(file.read_text() for file in folder.glob("*.py"))
+    assert set(re.findall(r'"([EW]\d{3})"', sources)) == set(IDS)
+    assert len({each[1:] for each in IDS}) == len(IDS)
+
+
+def test_every_id_is_tested():
+    files = [*Path(__file__).parent.glob("test_*.py"), *REPOSITORY.glob("tests/clusters/test_*.py")]
+    files += map(Path(__file__).parents[1].joinpath, ["outbox/test_staged_tasks.py", "urls/test_protect.py"])
+    mine = "\n".join(file.read_text() for file in files)
+    assert {each for each in IDS if f'"{each}"' not in mine} == set()
+
+
+def test_the_example_project_is_sound():
+    assert [*check_settings(), *check_views()] == []

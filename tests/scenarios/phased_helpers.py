@@ -1,0 +1,92 @@
+"""The operation, views and fixtures that the tests of PHASED mode share."""
+
+from __future__ import annotations
+
+import itertools
+from datetime import timedelta
+from unittest.mock import patch
+
+import pytest
+from django.utils import timezone
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.claims.claim import current_claim
+from django_idempotency.core.operations import registry
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import Declined, operation
+from django_idempotency.recovery import sweeping
+
+from .site import Handling, effect
+from .ways import Reply
+
+_numbers = itertools.count(1)
+
+
+@pytest.fixture(autouse=True)
+def own_registry():
+    sweeping.load_operations()  # A sweep would import them only once, and this would forget them.
+    with patch.dict(registry):
+        yield
+    assert current_claim.get() is None
+
+
+class Outside:
+    """Another system, and each key that it was sent."""
+
+    def __init__(self):
+        self.keys = []
+        self.answers = []
+
+    def send(self, key):
+        self.keys.append(key)
+        answer = self.answers.pop(0) if self.answers else {"id": "c-1"}
+        if isinstance(answer, BaseException):
+            raise answer
+        return answer
+
+
+@pytest.fixture
+def outside():
+    return Outside()
+
+
+@pytest.fixture
+def pay(outside):
+    return payment(outside)
+
+
+def payment(outside, **how):
+    """Reserve, authorise, record: two effects, and one elsewhere."""
+
+    def pay(op, *, amount):
+        op.phase("reserve", lambda: effect("reserved").pk and None)
+        try:
+            charge = op.call("authorise", outside.send)
+        except Declined as declined:
+            result = declined.result
+            return op.finish(lambda: {"declined": result, "effect": str(effect("declined").memo)}, status=402)
+        return op.finish(lambda: {"charge": charge, "amount": amount, "memo": effect("recorded").memo})
+
+    how = {"downstream_takes_keys": True} | how
+    return operation(f"scenarios.pay.{next(_numbers)}", **how)(pay)
+
+
+def three_lines(pay):
+    """What a view has to do with an operation."""
+
+    def handler(call):
+        answer = pay(amount=call.data["amount"])
+        return Reply(answer.status, answer.data)
+
+    return handler
+
+
+def put_up(site, way, handler, **policy):
+    handling = Handling(handler)
+    site.add(way(handling, {"mode": IdempotencyMode.PHASED} | policy))
+    return handling
+
+
+def lapse():
+    keys = IdempotencyKey.objects.filter(state="in_flight")
+    assert keys.update(lease_expires_at=timezone.now() - timedelta(hours=1))
