@@ -201,5 +201,5 @@ class TestUnsafeQueriesAllowed:
     def test_other_requests_can_still_query(self, send):
         assert send(meanwhile=Transfer.objects.count).status_code == 201
 
-    def test_so_can_a_view_that_has_no_transaction(self, send):
+    def test_a_view_without_a_transaction_can_query(self, send):
         assert send(in_view=Transfer.objects.count, status=404, mode=IdempotencyMode.PHASED).status_code == 404

@@ -159,7 +159,7 @@ def test_a_key_that_could_not_be_released_is_free_soon(restarting, work):
     eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")
 
 
-def test_so_is_one_whose_commit_has_met_the_outage(committed, monkeypatch):
+def test_a_key_whose_commit_has_met_an_outage_is_free_soon(committed, monkeypatch):
     for name in ("seal_and_commit", "find"):
         monkeypatch.setattr(type(store_for("default")), name, Mock(side_effect=OperationalError("shutting down")))
     with pytest.raises(OutcomeUnknown):
@@ -341,7 +341,7 @@ assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.wide
-def test_so_does_a_worker_of_uwsgi_which_forks_without_the_hooks_of_python(committed):
+def test_a_uwsgi_worker_that_forks_without_the_hooks_of_python_renews_its_own_leases(committed):
     run(FORKING_IN_C)
 
 

@@ -175,7 +175,7 @@ def test_a_user_without_a_permanent_id_is_refused_although_there_is_an_api_key(s
 
 
 @pytest.mark.parametrize("scope", GENERIC)
-def test_so_is_one_that_a_middleware_has_set(site, settings, scope):
+def test_a_user_without_a_permanent_id_whom_a_middleware_has_set_is_refused(site, settings, scope):
     settings.IDEMPOTENCY = {"SCOPE": scope}
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.set_member"]
     api, publish = add_api(site, auth=lambda request: "a key that all members of a partner use")

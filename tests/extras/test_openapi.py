@@ -193,7 +193,7 @@ def test_protected_views_show_the_contract(generate, subtests):
             assert "409" not in operations["get"]["responses"]
 
 
-def test_other_views_do_not(generate, subtests):
+def test_unprotected_views_do_not_document_the_header(generate, subtests):
     for name, make in UNPROTECTED.items():
         with subtests.test(name):
             operation = generate(make)["post"]
@@ -201,7 +201,7 @@ def test_other_views_do_not(generate, subtests):
             assert "409" not in operation["responses"]
 
 
-def test_nor_does_any_while_keys_are_only_observed(generate, settings):
+def test_no_view_documents_the_header_while_keys_are_only_observed(generate, settings):
     """A gateway that validates requests by the schema would refuse clients without a key."""
     settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
     assert generate(PROTECTED["as it is"]) == generate(UNPROTECTED["without the mixin"])
@@ -225,7 +225,7 @@ def test_what_the_project_describes_stays(generate):
     }
 
 
-def test_so_does_what_it_describes_for_a_range_or_by_default(generate):
+def test_responses_that_the_project_describes_for_a_range_or_by_default_stay(generate):
     general = extend_schema(responses={201: Order, "4XX": Order, "default": Order})
     responses = generate(lambda: view(post=general(handle())).as_view())["post"]["responses"]
     assert set(responses["4XX"]["content"]) == {"application/json"}

@@ -205,7 +205,9 @@ class TestInFrontOfTheView:
     @pytest.mark.wide
     @every_framework
     @pytest.mark.parametrize(("username", "kept"), [("ann", 0), ("nobody has it", 1)], ids=["failed", "saved"])
-    def test_also_if_a_decorator_makes_a_response_of_the_error(self, site, in_atomic_requests, way, username, kept):
+    def test_a_failed_save_rolls_back_even_if_a_decorator_makes_a_response_of_the_error(
+        self, site, in_atomic_requests, way, username, kept
+    ):
         in_atomic_requests()
 
         def register(call):

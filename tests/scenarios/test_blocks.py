@@ -74,7 +74,7 @@ class TestLeftOpen:
         assert (first.getvalue(), again.content) == (b"x" * 30, b"x" * 30)
         assert rows() == 1
 
-    def test_where_the_savepoint_is_a_block_too(self, site, monkeypatch):
+    def test_a_block_that_is_left_open_is_refused_where_the_savepoint_is_a_block_too(self, site, monkeypatch):
         monkeypatch.setattr(atomic, "savepoint_on", lambda connection, **_: NestedSavepoint(connection))
         site.add(function(Handling(leaves_open, answers()), {}))
         assert problem(site.send()) == "broken-transaction"

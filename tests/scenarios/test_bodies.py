@@ -76,7 +76,7 @@ class TestWhoReadsIt:
         response = site.client(None).generic("POST", "/things/", b"{}", content_type="application/json", **sent)
         assert response.status_code == 401
 
-    def test_nor_does_such_a_caller_get_a_connection(self, site):
+    def test_a_caller_who_is_not_let_in_gets_no_database_connection(self, site):
         site.add(viewset(Handling(answers()), {}, permission_classes=[IsAuthenticated]))
         assert send_slowly_as_stranger(site).status_code == 401
 
@@ -90,7 +90,7 @@ class TestWhoReadsIt:
         assert problem(response) == "anonymous-scope"
         assert (response.wsgi_request.read(3), upload.tell()) == (b"xxx", 3)
 
-    def test_so_does_an_exception_handler(self, site):
+    def test_an_exception_handler_reads_only_as_far_as_it_wants_after_a_refusal(self, site):
         def handle_exception(self, error):
             return Response(self.request.read(3).decode(), status=401)
 
@@ -99,7 +99,7 @@ class TestWhoReadsIt:
         response, upload = upload_as_stranger(site)
         assert (response.json(), upload.tell()) == ("xxx", 3)
 
-    def test_and_code_that_words_a_refusal_of_the_key(self, site):
+    def test_code_that_words_a_refusal_of_the_key_reads_only_as_far_as_it_wants(self, site):
         def refuse(self, error):
             return Response(self.request.read(3).decode(), status=403)
 
@@ -225,7 +225,7 @@ class TestWhoReadsIt:
         assert (problem(response), handler.entered, records()) == ("malformed-body", 0, 0)
 
     @pytest.mark.parametrize("reader", ["check_permissions", "get_idempotency_policy", "get_idempotency_key"])
-    def test_nor_does_code_in_front_of_the_view_get_such_a_body(self, site, reader):
+    def test_code_in_front_of_the_view_gets_no_incomplete_body(self, site, reader):
         """It could find no key in it, and let the view run without protection."""
 
         def read(view, *args):
@@ -237,14 +237,14 @@ class TestWhoReadsIt:
         response = site.client("ann").generic("POST", "/things/", b"1;1000", content_type="text/csv", **sent)
         assert (response.status_code, handler.entered) == (400, 0)
 
-    def test_nor_is_the_client_blamed_if_a_permission_reads_it_twice(self, site):
+    def test_the_client_is_not_blamed_if_a_permission_reads_the_body_twice(self, site):
         def read_twice(view, request):
             assert request.read(1) + request.body
 
         site.add(viewset(Handling(answers()), {"required": False}, check_permissions=read_twice))
         assert site.send(None).exc_info[0] is RawPostDataException
 
-    def test_nor_if_a_copy_of_a_request_without_a_key_has_read_all_of_it(self, site):
+    def test_the_client_is_not_blamed_if_a_copy_of_a_request_without_a_key_has_read_the_body(self, site):
         def read_copy(view, request):
             request._request._stream = LimitedStream(request._request._stream, 10**6)  # a limit, and not the length
             assert copy(request._request).body
@@ -252,7 +252,7 @@ class TestWhoReadsIt:
         site.add(viewset(lambda call: Reply(201, {}), {"required": False}, check_permissions=read_copy))
         assert site.send(None).status_code == 201
 
-    def test_nor_does_a_view_whose_keys_are_only_observed(self, site, settings):
+    def test_a_view_whose_keys_are_only_observed_gets_no_incomplete_body(self, site, settings):
         settings.IDEMPOTENCY = {"OBSERVE_ONLY": True}
         handler = Handling(answers())
         site.add(function(handler, {"key": from_body("id")}))
@@ -294,13 +294,13 @@ class TestBrokenOffDuringTheCsrfCheck:
     def test_a_body_with_the_key_is_refused(self, site, make_stream):
         assert problem(self.send(site, make_stream(), {"key": from_body("id")})) == "malformed-body"
 
-    def test_so_is_one_that_was_kept_until_the_policy_was_known(self, site):
+    def test_an_incomplete_body_that_was_kept_until_the_policy_was_known_is_refused(self, site):
         """The view would get an empty form."""
         form = "multipart/form-data; boundary=b"
         response = self.send(site, io.BytesIO(), {}, form, get_idempotency_policy=lambda view: None)
         assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
 
-    def test_and_one_that_code_in_front_reads_again(self, site):
+    def test_an_incomplete_body_that_code_in_front_reads_again_is_refused(self, site):
         response = self.send(site, io.BytesIO(), {}, get_idempotency_policy=lambda view: view.request.body)
         assert (response.status_code, response.json()) == (400, {"detail": "The body is incomplete."})
 

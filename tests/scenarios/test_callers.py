@@ -147,7 +147,7 @@ def test_a_country_in_the_path_is_no_language(site, settings):
     assert problem(site.send(to="/fr/refund/")) == "key-reused"
 
 
-def test_nor_is_one_in_the_prefix_of_a_language(site):
+def test_a_country_in_the_prefix_of_a_language_is_no_language(site):
     country = ["ca"]
 
     class WithCountry(LocalePrefixPattern):

@@ -62,21 +62,21 @@ class TestHooks:
             assert_replays(site.send(), first)
         assert hooks.ran == 1
 
-    def test_not_for_writes_that_were_undone(self, site, mode):
+    def test_hooks_do_not_run_for_writes_that_were_undone(self, site, mode):
         hooks = Hooks(declines)
         site.add(viewset(Handling(hooks), {"mode": mode}))
         first = site.send()
         assert_replays(site.send(), first)
         assert (hooks.ran, rows()) == (0, 0)
 
-    def test_not_for_a_release(self, site, mode):
+    def test_hooks_do_not_run_when_the_key_is_released(self, site, mode):
         hooks = Hooks(answers(400))
         site.add(function(Handling(hooks, answers()), {"mode": mode}))
         assert site.send().status_code == 400
         assert site.send().status_code == 201
         assert hooks.ran == 0
 
-    def test_those_of_an_inner_block_share_its_fate(self, site):
+    def test_hooks_of_an_inner_block_run_only_if_it_is_kept(self, site):
         ran = []
 
         def handle(call):
@@ -142,7 +142,7 @@ class TestHooksInsideATestCase:
         assert callbacks == [hooks.run]
         assert hooks.ran == 1
 
-    def test_those_of_undone_writes_are_gone(self, site, django_capture_on_commit_callbacks, mode):
+    def test_hooks_of_undone_writes_are_gone(self, site, django_capture_on_commit_callbacks, mode):
         site.add(viewset(Handling(Hooks(declines), Hooks(answers(400))), {"mode": mode}))
         with django_capture_on_commit_callbacks() as callbacks:
             assert site.send().status_code == 402
@@ -167,7 +167,7 @@ class TestRefusals:
         assert site.send().status_code == 201
 
     @pytest.mark.wide
-    def test_also_under_a_key_whose_record_has_expired(self, site):
+    def test_a_deferred_constraint_raises_under_a_key_whose_record_has_expired(self, site):
         """On SQLite, this error has no SQLSTATE."""
 
         def handle(call):
@@ -303,13 +303,13 @@ class TestLostAnswers:
         assert_replays(site.send(), first)
         assert (handler.entered, rows()) == (1, 1)
 
-    def test_its_hooks_run_all_the_same(self, site, cut_commit, mode):
+    def test_hooks_run_after_a_commit_that_was_done_and_not_confirmed(self, site, cut_commit, mode):
         hooks = Hooks(breaks_commit(cut_commit, done=True))
         site.add(viewset(Handling(hooks), {"mode": mode}))
         assert site.send().status_code == 201
         assert hooks.ran == 1
 
-    def test_so_is_the_commit_of_a_decline_that_was_raised(self, site, cut_commit, mode):
+    def test_an_unconfirmed_commit_of_a_raised_decline_is_answered_as_done(self, site, cut_commit, mode):
         handler = Handling(breaks_commit(cut_commit, done=True, then=declines))
         site.add(viewset(handler, {"mode": mode}))
         first = site.send()

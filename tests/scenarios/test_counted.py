@@ -145,7 +145,7 @@ def test_a_store_that_is_down_is_unavailable(site, heard, monkeypatch, mode):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-def test_so_is_one_that_fails_at_the_seal(site, heard, mode):
+def test_a_store_that_fails_at_the_seal_is_unavailable(site, heard, mode):
     def handle(call):
         connection.cursor().execute("SET TRANSACTION READ ONLY")
         return Reply(201, {})
@@ -171,7 +171,7 @@ def stay_silent(cursor):
     [(kill_session, ()), (kill_session, (OperationalError,)), (stay_silent, ())],
     ids=["raised", "swallowed", "silent for too long"],
 )
-def test_so_is_one_that_ends_the_session_of_the_view(site, heard, mode, end, swallowed):
+def test_a_store_that_ends_the_connection_of_the_view_is_unavailable(site, heard, mode, end, swallowed):
     def handle(call):
         with suppress(*swallowed), connection.cursor() as cursor:
             end(cursor)
@@ -197,7 +197,7 @@ def test_a_receiver_that_raises_is_logged_and_changes_nothing(site, heard, caplo
     assert len(logged) == 2
 
 
-def test_so_is_a_receiver_without_a_name(site, caplog):
+def test_a_receiver_without_a_name_that_raises_is_logged_and_changes_nothing(site, caplog):
     fail = partial(Mock(side_effect=RuntimeError("a receiver of the project's")))
     signals.counted.connect(fail)
     try:

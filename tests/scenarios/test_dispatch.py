@@ -213,7 +213,7 @@ def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_rele
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-def test_so_does_one_that_is_reset_in_another_way(site, case):
+def test_a_tenant_that_is_reset_by_another_statement_stays_reset(site, case):
     class Charge(IdempotencyMixin, APIView):
         def post(self, request):
             transaction.set_rollback(request.data["is_broken"])
@@ -241,7 +241,7 @@ def test_so_does_one_that_is_reset_in_another_way(site, case):
 
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
-def test_so_does_one_before_a_query_with_a_name_that_resembles_set_config(site):
+def test_a_tenant_stays_reset_after_a_query_with_a_name_that_resembles_set_config(site):
     class Charge(IdempotencyMixin, APIView):
         def post(self, request):
             effect()
@@ -280,7 +280,7 @@ def test_a_reset_after_rendering_outlasts_a_released_key(site, mode):
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
 @pytest.mark.parametrize("marked", ["default", "other"])
-def test_so_does_one_that_is_undone_with_a_recorded_refusal(site, mode, other, in_atomic_requests, marked):
+def test_a_reset_outlasts_the_rollback_of_a_recorded_refusal(site, mode, other, in_atomic_requests, marked):
     class Charge(IdempotencyMixin, APIView):
         idempotency_policy = IdempotencyPolicy(mode=mode)
 

@@ -233,7 +233,7 @@ class TestRendering:
 
 class TestMethods:
     @every_framework
-    def test_those_that_change_nothing_never_look_at_the_key(self, site, way):
+    def test_safe_methods_never_look_at_the_key(self, site, way):
         site.add(way(Handling(lambda call: Reply(200, {"read": True})), {}))
         for method, key in itertools.product(("GET", "HEAD", "OPTIONS"), ("k", "k", "a,b")):
             response = site.send(key, method=method)

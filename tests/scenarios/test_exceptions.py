@@ -96,7 +96,7 @@ class Unprocessable(RestValidationError):
 
 
 @pytest.mark.parametrize("error", [Unprocessable, type("ValidationError", (ValueError,), {})], ids=["own", "pydantic"])
-def test_so_does_any_validation_error_with_status_422(site, error):
+def test_any_validation_error_with_status_422_leaves_the_key_free(site, error):
     site.add(view([error()], 422))
     assert [site.send().status_code, site.send().status_code] == [422, 201]
 

@@ -100,7 +100,7 @@ def test_a_view_that_calls_another_system_redirects_too(site):
     assert_replays(site.send(body=b"amount=10", content_type=FORM), first)
 
 
-def test_so_does_one_whose_error_the_database_found(site, mode):
+def test_a_form_whose_error_the_database_found_leaves_the_key_free(site, mode):
     """Its template may query, as it may without a key, where Django renders it behind the transaction."""
 
     def order(request):
@@ -117,7 +117,7 @@ def test_so_does_one_whose_error_the_database_found(site, mode):
     assert (rows(), records()) == (0, 0)
 
 
-def test_so_does_one_whose_error_was_undone_by_a_block_of_the_view(site, mode):
+def test_a_form_whose_error_was_undone_by_a_block_of_the_view_leaves_the_key_free(site, mode):
     Group.objects.create(name="taken")
 
     def order(request):
@@ -135,7 +135,7 @@ def test_so_does_one_whose_error_was_undone_by_a_block_of_the_view(site, mode):
 
 
 @pytest.mark.full
-def test_so_does_a_redirect_that_refuses_if_the_policy_says_so(site, mode):
+def test_a_redirect_that_refuses_leaves_the_key_free_if_the_policy_says_so(site, mode):
     """The guide shows this for a page that asks for an address."""
     answers = [HttpResponseRedirect("/address/", status=303), HttpResponseRedirect("/thanks/")]
     rules = OutcomeRules(by_status={303: Decision.RELEASE})
@@ -148,7 +148,7 @@ class Note(forms.Form):
     note = forms.CharField()
 
 
-def test_so_does_a_page_with_several_forms(site):
+def test_a_page_with_errors_in_one_of_several_forms_leaves_the_key_free(site):
     def checkout(request):
         shown = {"order": Order(request.POST), "note": Note(request.POST)}
         if {form.is_valid() for form in shown.values()} == {True}:
@@ -161,7 +161,7 @@ def test_so_does_a_page_with_several_forms(site):
     assert rows() == 1
 
 
-def test_so_does_a_page_of_the_rest_framework(site, templates):
+def test_a_page_of_the_rest_framework_with_errors_leaves_the_key_free(site, templates):
     templates["order.html"] = "{{ serializer.errors }}"
 
     class Amount(serializers.Serializer):
@@ -231,7 +231,7 @@ def test_a_page_that_has_saved_something_is_recorded_whatever_else_is_on_it(site
 
 
 @pytest.mark.wide
-def test_so_is_one_that_has_saved_it_in_a_table_named_like_that_of_the_keys(site):
+def test_a_page_that_has_written_to_a_table_named_like_that_of_the_keys_is_recorded(site):
     """Many projects have one from the time before this package."""
     if connection.vendor != "postgresql":
         pytest.skip("no other database can tell whether something was written")
@@ -251,7 +251,7 @@ def test_so_is_one_that_has_saved_it_in_a_table_named_like_that_of_the_keys(site
     assert_replays(again, first)
 
 
-def test_so_is_one_whose_form_has_errors_for_the_rest_of_a_file(site, mode):
+def test_a_page_that_has_saved_a_part_of_a_file_and_shows_errors_for_the_rest_is_recorded(site, mode):
     """The page says how many rows were saved, so they must not be undone."""
     if connection.vendor != "postgresql":
         pytest.skip("no other database can tell whether something was written")
@@ -270,7 +270,7 @@ def test_so_is_one_whose_form_has_errors_for_the_rest_of_a_file(site, mode):
 
 
 @pytest.mark.full
-def test_so_is_one_that_has_saved_it_in_another_database(site, mode, in_atomic_requests, other):
+def test_a_page_that_has_written_to_another_database_is_recorded(site, mode, in_atomic_requests, other):
     if connection.vendor != "postgresql":
         pytest.skip("no other database can tell whether something was written")
 
@@ -287,7 +287,7 @@ def test_so_is_one_that_has_saved_it_in_another_database(site, mode, in_atomic_r
     assert_replays(site.send(body=b"amount=10", content_type=FORM), first)
 
 
-def test_so_is_one_that_has_queued_a_task(site, mode):
+def test_a_page_that_has_queued_a_task_is_recorded(site, mode):
     """The page says who is invited, so the hook that invites them must run."""
     invited = []
 

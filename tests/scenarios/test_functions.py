@@ -208,7 +208,7 @@ def test_a_broken_connection_fails_one_call_of_an_operation_and_not_all():
 
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="closing it ends a database in memory")
-def test_so_does_one_to_another_database(other):
+def test_a_broken_connection_to_another_database_fails_only_one_call(other):
     pay = declare(lambda order: Transfer.objects.using(other).count(), "functions.reading")
     pay(6)
     working = connection.connection
@@ -221,7 +221,7 @@ def test_so_does_one_to_another_database(other):
 
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="closing it ends a database in memory")
-def test_and_one_that_only_a_hook_uses(other):
+def test_a_broken_connection_that_only_a_hook_uses_is_replaced_for_the_next_call(other):
     def deliver():
         Transfer.objects.using(other).create(kind=Transfer.Kind.DEPOSIT)
 
@@ -411,7 +411,7 @@ def test_a_time_limit_right_after_the_function_leaves_nothing_open(monkeypatch, 
     assert records() == 0
 
 
-def test_nor_does_one_at_the_end_of_the_transaction(monkeypatch):
+def test_a_time_limit_at_the_end_of_the_transaction_leaves_nothing_open(monkeypatch):
     def interrupt(*_):
         monkeypatch.undo()
         raise SoftTimeLimitExceeded
@@ -430,7 +430,7 @@ class TestWithinATransaction:
         assert invoices.atomic(7) == first
         assert invoices.written(7) == 1
 
-    def test_and_is_rolled_back_with_it(self):
+    def test_an_atomic_function_is_rolled_back_with_its_caller(self):
         with transaction.atomic():
             invoices.atomic(7)
             transaction.set_rollback(True)
@@ -464,7 +464,7 @@ class TestWithinATransaction:
 
     @pytest.mark.full
     @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL has partitions")
-    def test_nor_does_a_database_without_the_tables_of_the_keys(self, monkeypatch):
+    def test_a_database_without_the_tables_of_the_keys_does_not_end_the_callers_transaction(self, monkeypatch):
         """A new process looks for partitions first."""
 
         def fail(connection):

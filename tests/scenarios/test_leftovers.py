@@ -72,7 +72,7 @@ def test_an_iterator_that_outlives_its_view_breaks_no_later_transaction(site, fa
 
 
 @postgres_only
-def test_nor_does_one_of_a_block_that_the_view_has_rolled_back(site):
+def test_an_iterator_of_a_block_that_the_view_has_rolled_back_breaks_no_transaction(site):
     def handle(call):
         effect()
         with suppress(LookupError), transaction.atomic():
@@ -87,7 +87,7 @@ def test_nor_does_one_of_a_block_that_the_view_has_rolled_back(site):
 
 
 @postgres_only
-def test_nor_does_one_that_is_closed_while_an_exception_handler_runs(site):
+def test_an_iterator_that_is_closed_while_an_exception_handler_runs_breaks_no_transaction(site):
     unread = []
 
     def handle(call):
@@ -125,7 +125,7 @@ def test_another_thread_that_closes_an_iterator_sends_no_statement(site):
 
 
 @postgres_only
-def test_nor_does_the_garbage_collector_in_the_middle_of_another_query(site):
+def test_the_garbage_collector_sends_no_statement_in_the_middle_of_another_query(site):
     """It would wait for ever for the lock of the driver, which its own thread holds."""
 
     def handle(call):
@@ -224,13 +224,13 @@ def test_a_generator_in_a_block_does_not_end_that_of_the_caller():
     assert [each.memo for each in Transfer.objects.all()] == ["of the caller"]
 
 
-def test_nor_does_it_keep_the_block_of_a_phase_open(site):
+def test_a_generator_does_not_keep_the_block_of_a_phase_open(site):
     pay = operation("leftovers.pay")(lambda op: op.finish(fail_in_a_block))
     site.add(viewset(lambda call: pay(), {"mode": IdempotencyMode.PHASED}))
     assert (site.send().status_code, rows(), records()) == (404, 0, 0)
 
 
-def test_nor_if_it_is_in_a_cycle(site):
+def test_a_generator_in_a_reference_cycle_does_not_keep_the_block_of_a_phase_open(site):
     class Export:
         def __init__(self):
             self.lines = self.read()

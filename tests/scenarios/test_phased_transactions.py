@@ -49,7 +49,7 @@ def test_atomic_requests_ends_where_the_view_begins(site, way, pay, outside, in_
     assert rows() == 3, "what was committed before it stays"
 
 
-def test_atomic_requests_of_another_database_as_well(site, pay, other, in_atomic_requests):
+def test_atomic_requests_of_another_database_ends_where_the_view_begins(site, pay, other, in_atomic_requests):
     in_atomic_requests(alias=other)
     put_up(site, viewset, three_lines(pay))
     assert site.send().status_code == 201
@@ -151,7 +151,9 @@ def test_an_envelope_does_not_take_that_answer_for_the_refusal(site, settings, p
 @pytest.mark.parametrize(
     ("refusal", "header"), [(Throttled(wait=30), "Retry-After"), (AuthenticationFailed(), "WWW-Authenticate")]
 )
-def test_that_answer_drops_the_headers_by_which_the_refusal_asked_for_a_retry(site, pay, refusal, header):
+def test_the_answer_of_the_operation_drops_the_headers_by_which_a_later_refusal_asked_for_a_retry(
+    site, pay, refusal, header
+):
     def handler(call):
         pay(amount=1)
         raise refusal
@@ -168,7 +170,7 @@ def test_a_view_that_has_not_refused_may_say_when_to_ask_again(site, pay):
 
 
 @pytest.mark.wide
-def test_also_if_the_context_of_the_renderer_needs_what_the_handler_would_have_set(site, pay):
+def test_the_answer_replaces_a_later_refusal_even_if_the_context_of_the_renderer_is_missing(site, pay):
     def handler(call):
         pay(amount=1)
         raise BadRequest

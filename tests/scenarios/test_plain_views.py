@@ -178,7 +178,7 @@ class TestPeople:
         ["text/html;a*=bogus''%41", "text/html," * 100, pytest.param("text/csv;a*0=x;a*=y", marks=pytest.mark.wide)],
         ids=["charset", "long", "parts"],
     )
-    def test_so_is_a_client_that_no_browser_would_be(self, site, accepts):
+    def test_a_client_whose_accept_header_no_browser_would_send_gets_problem_json(self, site, accepts):
         site.add(function(Handling(answers()), {}))
         assert problem(site.send(None, headers={"Accept": accepts})) == "missing-key"
 

@@ -304,7 +304,7 @@ OF_THE_EXCHANGE = {
 
 class TestHeaders:
     @every_framework
-    def test_those_of_the_result_are_replayed_and_those_of_the_exchange_are_not(self, site, way):
+    def test_headers_of_the_result_are_replayed_and_those_of_the_exchange_are_not(self, site, way):
         handler = Handling(answers(201, GIVEN | OF_THE_EXCHANGE))
         site.add(way(handler, {}))
         first, again = site.send(), site.send()

@@ -81,7 +81,7 @@ class TestThrottles:
         allowed.append(True)
         assert site.send().status_code == 201
 
-    def test_those_of_a_decorated_function(self, site):
+    def test_the_throttles_of_a_decorated_function_apply(self, site):
         class Never(BaseThrottle):
             def allow_request(self, request, view):
                 return False

@@ -134,14 +134,14 @@ def test_a_loop_in_front_of_the_mixin_does_not_report_the_success_of_one_item_fo
 
 
 @pytest.mark.wide
-def test_unless_each_item_has_its_own_key(site):
+def test_a_loop_in_front_of_the_mixin_works_if_each_item_has_its_own_key(site):
     site.add(type("Events", (LoopInFront,), {"get_idempotency_key": lambda view, *_: view.item}).as_view())
     statuses = [site.send(header, ["a", "b", "a"]).status_code for header in (None, "a-key", '"malformed')]
     assert (statuses, rows()) == ([201] * 3, 2)
 
 
 @pytest.mark.wide
-def test_or_its_own_scope(site):
+def test_a_loop_in_front_of_the_mixin_works_if_each_item_has_its_own_scope(site):
     site.add(type("Accounts", (LoopInFront,), {"get_idempotency_scope": lambda view, *_: view.item}).as_view())
     first = site.send(body=["a", "b"])
     assert_replays(site.send(body=["a", "b"]), first)
@@ -150,7 +150,7 @@ def test_or_its_own_scope(site):
 
 @pytest.mark.wide
 @pytest.mark.parametrize("status", [402, 204], ids=["a recorded refusal", "a released success"])
-def test_or_the_first_item_has_recorded_no_success(site, status):
+def test_a_loop_in_front_of_the_mixin_goes_on_if_the_first_item_has_recorded_no_success(site, status):
     class Charges(LoopInFront):
         idempotency_policy = IdempotencyPolicy(outcomes=OutcomeRules(by_status={204: Decision.RELEASE}))
 

@@ -187,7 +187,7 @@ class TestEnvelopes:
         assert "Idempotent-Replayed" not in response.headers
 
     @pytest.mark.wide
-    def test_or_with_a_template(self, site):
+    def test_a_project_can_render_a_problem_with_a_template(self, site):
         def answer(view, error):
             template = engines["django"].from_string("Sorry: {{ slug }}")
             return TemplateResponse(view.request, template, {"slug": error.slug}, status=400)
@@ -521,7 +521,7 @@ class TestData:
 
     @pytest.mark.wide
     @pytest.mark.parametrize("accept", ["application/json", "text/html"])
-    def test_so_is_the_replay_of_an_error_with_status_200(self, site, settings, accept):
+    def test_the_replay_of_an_error_with_status_200_is_marked_as_an_error(self, site, settings, accept):
         """An envelope would tell the client that its declined payment has succeeded."""
         settings.REST_FRAMEWORK = {**settings.REST_FRAMEWORK, "EXCEPTION_HANDLER": lambda *_: Response({"code": 402})}
         renderers = [JSONRenderer, BrowsableAPIRenderer]
@@ -531,7 +531,7 @@ class TestData:
         assert (again.status_code, again.headers[REPLAYED], again.exception) == (200, "true", True)
 
     @pytest.mark.wide
-    def test_but_not_that_of_an_exception_which_the_view_has_turned_into_a_success(self, site):
+    def test_the_replay_of_an_exception_that_the_view_has_turned_into_a_success_is_no_error(self, site):
         handler = Handling(raises(lambda: api_exception(409)))
         site.add(viewset(handler, {}, handle_exception=lambda view, error: Response({"already": "subscribed"})))
         first, again = site.send(), site.send()

@@ -80,7 +80,7 @@ PROTECTED = {
 
 
 @pytest.mark.parametrize("kind", PROTECTED)
-def test_nor_does_that_of_a_function(settings, kind):
+def test_a_report_of_a_refused_commit_does_not_show_the_result_of_a_function(settings, kind):
     settings.DEBUG = True
     with pytest.raises((IntegrityError, OutcomeUnknown)) as raised:
         PROTECTED[kind](order=7)
@@ -89,7 +89,7 @@ def test_nor_does_that_of_a_function(settings, kind):
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_the_log_of_a_stream_whose_query_was_cancelled(site, caplog):
+def test_the_log_of_a_stream_whose_query_was_cancelled_does_not_show_the_response(site, caplog):
     def stream():
         yield SECRET.format(7)
         raise OperationalError from QueryCanceled()
@@ -101,7 +101,7 @@ def test_nor_does_the_log_of_a_stream_whose_query_was_cancelled(site, caplog):
     assert SECRET.format(7) not in ExceptionReporter(None, *logged).get_traceback_html()
 
 
-def test_nor_does_the_report_of_a_stream_whose_query_is_wrong_and_the_log_names_its_line(site, caplog):
+def test_a_wrong_query_of_a_stream_is_reported_with_its_line_and_without_the_response(site, caplog):
     def export_rows():
         first = SECRET.format(7)
         yield first
@@ -115,7 +115,7 @@ def test_nor_does_the_report_of_a_stream_whose_query_is_wrong_and_the_log_names_
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_the_log_of_a_stream_that_fails_to_close(site, caplog, monkeypatch):
+def test_the_log_of_a_stream_that_fails_to_close_does_not_show_the_response(site, caplog, monkeypatch):
     reports = []
 
     def report_at_once(record):
@@ -135,7 +135,7 @@ def test_nor_does_the_log_of_a_stream_that_fails_to_close(site, caplog, monkeypa
     assert SECRET.format(7) not in reports[0]
 
 
-def test_nor_does_the_report_of_an_operation_whose_codec_fails():
+def test_the_report_of_an_operation_whose_codec_fails_does_not_show_its_result():
     def pack(body):
         raise LookupError("no key")
 
@@ -150,13 +150,13 @@ def test_nor_does_the_report_of_an_operation_whose_codec_fails():
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_it_show_what_a_resolver_is_bound_to():
+def test_the_repr_of_an_operation_does_not_show_what_its_resolver_is_bound_to():
     bound = partial(dict, api_key="a secret")
     declared = operation("secrets.bound", downstream_takes_keys=True, resolver=bound, void=bound)(lambda op: None)
     assert "a secret" not in repr(declared.definition)
 
 
-def test_nor_do_the_errors_that_have_led_to_that_of_a_codec(site):
+def test_the_errors_that_have_led_to_that_of_a_codec_do_not_show_the_response(site):
     def ask_vault(body):
         raise OSError
 
@@ -173,7 +173,7 @@ def test_nor_do_the_errors_that_have_led_to_that_of_a_codec(site):
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_the_log_of_a_body_that_was_unpacked_to_text(site, caplog):
+def test_the_log_of_a_body_that_was_unpacked_to_text_does_not_show_it(site, caplog):
     codec = BodyCodec(pack=lambda body: body[::-1], unpack=lambda packed: packed[::-1].decode())
     site.add(function(Handling(lambda call: Reply(201, SECRET.format(7))), {"body_codec": codec}))
     assert (site.send().status_code, site.send().status_code) == (201, 410)
@@ -199,7 +199,7 @@ def test_under_a_codec_the_commit_is_sent_without_the_body(site):
         (PostgresStore, "seal_and_commit", BaseException),  # at a time limit, such as that of gevent
     ],
 )
-def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
+def test_the_report_of_a_seal_that_fails_does_not_show_the_response(store, method, error):
     response = RecordedResponse(201, (), SECRET.format(7).encode())
     terms = {"retention": 60, "lease": 30} | ({"durable": True} if method == "seal" else {})
     with transaction.atomic():
@@ -213,7 +213,7 @@ def test_nor_does_the_report_of_a_seal_that_fails(store, method, error):
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_the_report_of_an_outage_show_the_fingerprint(monkeypatch):
+def test_the_report_of_an_outage_does_not_show_the_fingerprint(monkeypatch):
     """Whoever knows the rest of the request could try each PIN against it."""
     monkeypatch.setattr("django_idempotency.claims.claiming.fingerprint", lambda *_: SECRET.format(7).encode())
 
@@ -230,7 +230,7 @@ def test_nor_does_the_report_of_an_outage_show_the_fingerprint(monkeypatch):
 
 
 @pytest.mark.parametrize("scope", [by_credential, caller_of])
-def test_nor_does_a_report_show_the_api_key_of_a_user_who_cannot_be_looked_up(rf, scope):
+def test_a_report_does_not_show_the_api_key_of_a_user_who_cannot_be_looked_up(rf, scope):
     request = rf.post("/")
     request.auth, request.user = SECRET.format(7), SimpleLazyObject(lambda: 1 / 0)
     with pytest.raises(ZeroDivisionError) as raised:
@@ -239,7 +239,7 @@ def test_nor_does_a_report_show_the_api_key_of_a_user_who_cannot_be_looked_up(rf
     assert SECRET.format(7) not in shown
 
 
-def test_nor_does_a_report_show_what_a_decorator_passes_to_the_view(site):
+def test_a_report_does_not_show_what_a_decorator_passes_to_the_view(site):
     view = function(Handling(answers()), {"using": lambda scope: {}[scope]})
     card = "4242" * 4  # without spaces, at which a report may break the line
     site.add(lambda request: view(request, parsed={"card": card}))
@@ -248,7 +248,7 @@ def test_nor_does_a_report_show_what_a_decorator_passes_to_the_view(site):
     assert shown == [("<lambda>", "card"), ("guarded", "kwargs")], "as in any decorator"
 
 
-def test_nor_does_a_report_show_a_request_for_which_the_disk_has_no_room(rf, settings):
+def test_a_report_does_not_show_a_request_for_which_the_disk_has_no_room(rf, settings):
     settings.FILE_UPLOAD_MAX_MEMORY_SIZE, settings.FILE_UPLOAD_TEMP_DIR = 1, "/no/such/folder"
     with pytest.raises(RuntimeError, match="temporary file") as raised:
         read_body(rf.post("/", SECRET.format(7), "text/plain"))
@@ -257,7 +257,7 @@ def test_nor_does_a_report_show_a_request_for_which_the_disk_has_no_room(rf, set
 
 
 @pytest.mark.wide
-def test_nor_does_a_report_show_a_parsed_form_that_cannot_be_compared(rf):
+def test_a_report_does_not_show_a_parsed_form_that_cannot_be_compared(rf):
     request = rf.post("/", {"password": SECRET.format(7), "photo": SimpleUploadedFile("me.png", b"...")})
     request.FILES["photo"].close()
     with pytest.raises(ImproperlyConfigured, match="cannot be read from its start") as raised:

@@ -132,7 +132,7 @@ class TestSessions:
         assert site.client("ann").session["cart"] == "empty"
 
     @pytest.mark.mariadb
-    def test_nor_for_one_that_a_backup_has_locked(self, site, settings):
+    def test_the_seal_does_not_wait_for_a_session_that_a_backup_has_locked(self, site, settings):
         """The backup may wait for a request that waits for a row of this one."""
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
@@ -186,7 +186,7 @@ class TestSessions:
         assert "cart" not in site.client("ann").session
 
     @pytest.mark.parametrize("refusal", [InProgress, Held])
-    def test_nor_does_one_that_a_function_asks_to_come_again(self, site, settings, refusal):
+    def test_an_attempt_that_a_function_asks_to_retry_does_not_change_the_session(self, site, settings, refusal):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
 
         def order(call):
@@ -289,7 +289,9 @@ class TestSessions:
 
     @pytest.mark.wide
     @postgres_only
-    def test_nor_the_replay_while_a_partition_is_missing(self, site, settings, in_atomic_requests, monkeypatch):
+    def test_a_new_session_does_not_replace_the_replay_while_a_partition_is_missing(
+        self, site, settings, in_atomic_requests, monkeypatch
+    ):
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"
         in_atomic_requests()
         site.add(after_login(function(Handling(answers()), {})))
@@ -356,7 +358,9 @@ class TestSessions:
 
     @pytest.mark.wide
     @postgres_only
-    def test_also_if_a_replica_does_not_have_it_yet(self, site, settings, other):
+    def test_a_session_that_begins_around_a_replay_is_kept_if_a_replica_does_not_have_it_yet(
+        self, site, settings, other
+    ):
         with connections[other].cursor() as cursor:  # An old snapshot stands for the lag.
             cursor.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         settings.SESSION_ENGINE = "django.contrib.sessions.backends.cached_db"

@@ -86,7 +86,7 @@ class TestSeveralDatabases:
         monkeypatch.undo()
 
     @pytest.mark.parametrize("is_key_lost", [False, True])
-    def test_nor_what_an_exception_handler_writes_then(
+    def test_the_writes_of_an_exception_handler_are_undone_if_a_database_has_gone_away(
         self, site, in_atomic_requests, other, mode, is_key_lost, monkeypatch
     ):
         lost, left = ("default", other) if is_key_lost else (other, "default")

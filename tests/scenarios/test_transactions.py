@@ -224,7 +224,7 @@ class TestWhatDoesNotReturn:
         assert not connection.in_atomic_block
         assert rows() == 0
 
-    def test_nor_right_before_the_claim_ends(self, site, mode, monkeypatch):
+    def test_an_exit_right_before_the_claim_ends_leaves_no_transaction_open(self, site, mode, monkeypatch):
         site.add(function(Handling(answers(), answers()), {"mode": mode}))
         with monkeypatch.context() as patched:
             patched.setattr(Claim, "finish", Mock(side_effect=SystemExit))
@@ -333,7 +333,7 @@ def test_a_view_that_connects_anew_commits_no_half_of_its_writes(site, mode, is_
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="has no sessions")
 @pytest.mark.parametrize("drops_first", [False, True])
-def test_nor_does_an_engine_that_connects_anew_during_the_claim(site, drops_first):
+def test_an_engine_that_reconnects_during_the_claim_commits_no_half_of_the_writes(site, drops_first):
     """Some do so after "MySQL server has gone away", and send the statement again, which then commits by itself."""
     cuts = [end_session]
 
@@ -357,7 +357,7 @@ def test_nor_does_an_engine_that_connects_anew_during_the_claim(site, drops_firs
 
 @pytest.mark.wide
 @pytest.mark.skipif("connection.vendor != 'mysql'", reason="only MariaDB looks a record up in a transaction")
-def test_if_it_does_so_after_a_lost_commit_the_client_is_not_told_that_nothing_was_kept(site):
+def test_the_outcome_is_unknown_if_an_engine_reconnects_after_a_lost_commit(site):
     handler = Handling(answers())
 
     def connect_anew(execute, sql, *arguments):
@@ -420,14 +420,14 @@ class TestLockedRow:
         assert site.send().status_code == 409
         assert site.send().status_code == 201
 
-    def test_nor_if_the_project_sends_errors_with_status_200(self, site, mode):
+    def test_the_refusal_is_not_recorded_if_the_project_sends_errors_with_status_200(self, site, mode):
         handler = Handling(self.raise_refusal, answers())
         site.add(viewset(handler, {"mode": mode}, handle_exception=lambda view, error: Response({"code": 409})))
         assert site.send().json() == {"code": 409}
         assert site.send().status_code == 201
 
     @pytest.mark.full
-    def test_nor_if_the_view_has_called_a_function_since(self, site, mode):
+    def test_the_refusal_is_not_recorded_if_the_view_has_called_a_function_since(self, site, mode):
         def handle(call):
             refusal = self.return_refusal(call)
             invoices.atomic(7)
@@ -438,7 +438,7 @@ class TestLockedRow:
         assert site.send().status_code == 201
 
     @pytest.mark.full
-    def test_nor_is_one_that_another_database_is_the_reason_for(self, site, in_atomic_requests, other, mode):
+    def test_a_refusal_that_another_database_has_caused_is_not_recorded(self, site, in_atomic_requests, other, mode):
         def handle(call):
             with contextlib.suppress(OperationalError), transaction.atomic(other):
                 connections[other].cursor().execute("DO $$ BEGIN RAISE SQLSTATE '55P03'; END $$")
@@ -532,7 +532,7 @@ def test_a_batch_that_resolves_its_items_itself_is_refused_with_a_key(site, in_a
     assert rows() == 0
 
 
-def test_nor_does_its_first_item_commit_the_transaction_of_the_batch(site, in_atomic_requests):
+def test_the_first_item_of_a_batch_does_not_commit_the_transaction_of_the_batch(site, in_atomic_requests):
     inner = function(Handling(answers()), {})
 
     def batch(request):  # It refers to the view of its item as a decorator would.

@@ -100,7 +100,7 @@ def test_in_their_language():
     assert "<h1>Dieses Formular" in page
 
 
-def test_or_by_a_page_of_the_project(settings):
+def test_a_project_can_show_problems_on_a_page_of_its_own(settings):
     page = "<h1>{{ title }}</h1> {{ text }}"
     loaders = [("django.template.loaders.locmem.Loader", {"django_idempotency/problem.html": page})]
     backend = "django.template.backends.django.DjangoTemplates"

@@ -299,7 +299,7 @@ def test_a_body_that_would_fill_the_memory_is_sent_as_it_was():
 
 
 @pytest.mark.wide
-def test_such_a_body_is_not_unpacked_to_find_that_out():
+def test_a_body_that_would_fill_the_memory_is_not_unpacked_to_measure_it():
     response = HttpResponse(gzip.compress(bytes(2**20)) * 32, headers={"Content-Encoding": "gzip"})
     tracemalloc.start()
     try:

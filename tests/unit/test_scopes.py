@@ -103,7 +103,7 @@ def test_a_user_is_one_caller_by_whatever_model(model):
 
 
 @each("model", [Staff, Customer])
-def test_so_is_a_row_that_is_a_credential(model):
+def test_a_row_that_is_a_credential_is_one_caller_by_whatever_model(model):
     assert by_credential(request(None, model(pk=7))) == by_credential(request(None, User(pk=7)))
 
 
@@ -248,7 +248,7 @@ def test_staff_see_only_the_beginning_of_both_parts_of_a_scope():
     assert describe_caller(key) == "a-long-token…:a-long-t…"
 
 
-def test_nor_do_they_see_more_of_what_follows_a_user():
+def test_staff_see_only_the_beginning_of_what_follows_the_user_in_a_scope():
     assert describe_caller(IdempotencyKey(scope="auth.user:5:a-long/token shop.views.pay:POST")) == "user 5:a-long/t…"
 
 
@@ -263,7 +263,7 @@ def test_a_user_whose_id_is_partly_made_for_the_request_has_no_name():
 
 
 @pytest.mark.wide
-def test_nor_has_one_whose_field_makes_the_id_without_declaring_a_default(monkeypatch):
+def test_a_user_whose_field_makes_the_id_without_declaring_a_default_has_no_name(monkeypatch):
     assert scopes.name_user(User(pk=7)) is not None
     monkeypatch.setattr(User._meta.pk, "get_default", itertools.count(7).__next__)
     assert scopes.name_user(User()) is None

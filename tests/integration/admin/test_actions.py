@@ -174,7 +174,7 @@ class TestWhatIsShown:
         assert ">outcome unknown<" in page
 
     @pytest.mark.full
-    def test_nor_does_a_project_without_time_zones_mistake_it(self, outside, settings):
+    def test_a_key_that_needs_review_is_listed_in_a_project_without_time_zones(self, outside, settings):
         client, key = staff("view"), held(takes_no_keys)
         decisions.sweep_by_person("default", seen(key), lambda: None)
         settings.USE_TZ, settings.TIME_ZONE = False, "Pacific/Honolulu"

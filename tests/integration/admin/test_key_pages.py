@@ -237,7 +237,9 @@ class TestReadOnly:
         assert superuser.get(detail(key)).status_code == 403
 
     @pytest.mark.full
-    def test_nor_if_a_pooler_gives_them_a_session_of_the_public_schema(self, superuser, settings, monkeypatch):
+    def test_the_superuser_of_a_tenant_sees_no_keys_on_a_pooled_connection_of_the_public_schema(
+        self, superuser, settings, monkeypatch
+    ):
         key = record()
         assert superuser.get(detail(key)).status_code == 200
         settings.TENANT_MODEL = "customers.Client"

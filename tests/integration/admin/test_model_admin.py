@@ -184,7 +184,7 @@ def test_access_control_that_an_override_reaches_by_super_is_refused():
         Groups(Group, site)
 
 
-def test_so_is_access_control_on_the_view_that_both_forms_share():
+def test_access_control_on_the_view_that_both_forms_share_is_refused():
     @method_decorator(permission_required("auth.view_permission"), name="changeform_view")
     class Groups(IdempotentModelAdmin):
         pass
@@ -197,7 +197,7 @@ def test_so_is_access_control_on_the_view_that_both_forms_share():
     ("name", "error"),
     [("add_view", "below @admin.register"), ("change_view", "below @admin.register"), ("changeform_view", "skip it")],
 )
-def test_so_is_access_control_that_comes_after_the_registration(name, error):
+def test_access_control_that_comes_after_the_registration_is_refused(name, error):
     other = AdminSite()
 
     @method_decorator(permission_required("auth.view_permission"), name=name)

@@ -382,7 +382,7 @@ class TestStory:
         assert not is_linked("OrderViewSet:user", response_body=body)
         assert not is_linked("UserViewSet:create", response_headers=[["Location", f"/users/{stranger.pk}/"]])
 
-    def test_nor_if_each_tenant_has_a_schema_with_its_own_numbers(self, support, alice, monkeypatch):
+    def test_a_number_names_no_row_if_each_tenant_has_a_schema_with_its_own_numbers(self, support, alice, monkeypatch):
         monkeypatch.setattr("django_idempotency.admin.references.have_tenants_schemas", lambda: True)
         stranger = User.objects.create_user("stranger")
         endpoint, body = "django.contrib.auth.views.UserViewSet:create:POST", b'{"id": %d}' % stranger.pk

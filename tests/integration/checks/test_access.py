@@ -182,7 +182,7 @@ class TestAnonymousScope:
 
     @each("decorator", [property, cached_property])
     @each("name", ["permission_classes", "authentication_classes"])
-    def test_neither_is_what_a_property_decides(self, of_views, name, decorator):
+    def test_what_a_property_decides_is_not_guessed(self, of_views, name, decorator):
         def decides(view):
             raise AssertionError
 

@@ -72,16 +72,16 @@ def test_on_another_database_the_advice_names_that_one(any_alias, db, lab, setti
 
 @pytest.mark.full
 @pytest.mark.django_db
-def test_a_task_that_retries_itself_is_not(warnings_after, receipt):
+def test_a_task_that_retries_itself_is_not_logged(warnings_after, receipt):
     assert warnings_after(lambda: receipt.apply_async(retries=1)) == []
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_task_that_waits_for_the_commit_is_not(warnings_after, receipt):
+def test_a_task_that_waits_for_the_commit_is_not_logged(warnings_after, receipt):
     assert warnings_after(receipt.delay_on_commit) == []
 
 
 @pytest.mark.django_db
-def test_nor_is_one_where_the_view_has_no_transaction(warnings_after, receipt):
+def test_a_task_is_not_logged_where_the_view_has_no_transaction(warnings_after, receipt):
     """That of a TestCase does not count."""
     assert warnings_after(receipt.delay, IdempotencyMode.PHASED, status=400) == []

@@ -174,7 +174,7 @@ def test_a_class_may_answer_in_its_dispatch(settings):
     assert listed(protected=False) == ["PATCH /graphql/", "POST /graphql/"]
 
 
-def test_but_if_it_has_handlers_only_those_count(settings):
+def test_only_the_handlers_count_if_a_class_has_both_handlers_and_a_dispatch(settings):
     class Logging:
         def dispatch(self, request, **kwargs):
             return super().dispatch(request, **kwargs)

@@ -89,7 +89,7 @@ class InsideTestCase(TestCase):
                 execution.finish(HandlerResult(201, lambda: CREATED))
             assert callbacks == [len]
 
-    def test_nor_does_one_of_a_request_without_a_key(self):
+    def test_a_request_without_a_key_adds_no_commit_hook(self):
         @idempotent_view(required=False, endpoint="pay")
         def pay(request):
             return HttpResponse()

@@ -125,7 +125,7 @@ def test_a_conflict_about_the_rows_of_the_project_is_no_take_over(lab, request_o
     assert lab.ask("SELECT array_agg(key) FROM idempotency_key") == ["second"], "the retry need not wait for a lease"
 
 
-def test_nor_is_such_a_conflict_in_a_phase(lab, request_on):
+def test_a_conflict_about_the_rows_of_the_project_in_a_phase_is_no_take_over(lab, request_on):
     lab.do("CREATE TABLE effect (n int)")
     ours, theirs = (strict_session(lab, "serializable", "server") for _ in range(2))
     claim = request_on(ours, mode=IdempotencyMode.PHASED)

@@ -82,7 +82,7 @@ def test_a_class_whose_as_view_may_have_taken_arguments_of_its_own_is_refused():
         idempotent(Pay.as_view(role="cashier"))
 
 
-def test_so_is_one_that_may_have_taken_keywords_of_the_class():
+def test_a_class_that_may_have_taken_class_keywords_is_refused():
     class Restricted(APIView):
         def __init_subclass__(cls, role=None):
             cls.role = role

@@ -177,7 +177,7 @@ def test_nothing_is_built_on_a_commit_that_nobody_knows_the_end_of(workshop, mon
 
 
 @pytest.mark.full
-def test_nor_by_a_second_run_of_it(workshop, monkeypatch):
+def test_a_second_run_builds_nothing_on_a_commit_whose_outcome_is_unknown(workshop, monkeypatch):
     lost = [unanswerable]
 
     def pay(op):
@@ -444,7 +444,7 @@ def test_a_rival_in_the_first_phase_is_worth_a_repetition(workshop):
 
 
 @on_sqlite
-def test_so_is_another_writer_of_sqlite(workshop, rival):
+def test_another_writer_of_sqlite_in_the_first_phase_is_worth_a_retry(workshop, rival):
     def pay(op):
         with rival.atomic():
             op.phase("first", partial(workshop.effect, "first"))

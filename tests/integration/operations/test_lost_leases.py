@@ -66,7 +66,7 @@ def test_an_owner_that_was_overtaken_writes_nothing_more(workshop, rival, moment
 
 @pytest.mark.full
 @on_postgres
-def test_an_owner_that_swallows_it_writes_nothing_either(workshop, rival):
+def test_an_owner_that_swallows_the_loss_of_its_lease_writes_nothing_more(workshop, rival):
     """Every later write is fenced as well: there is nothing to swallow one's way past."""
 
     def operation(op):

@@ -271,7 +271,7 @@ def test_while_it_is_leased_a_retry_hears_how_long(workshop):
     assert len(workshop.sent) == 1
 
 
-def test_then_it_is_sent_again_under_the_same_key_where_the_other_side_takes_keys(workshop):
+def test_an_open_call_is_sent_again_under_the_same_key_where_the_other_side_takes_keys(workshop):
     called = silent(workshop, downstream_takes_keys=True, times=2)
     since = []
     for _ in range(2):
@@ -287,7 +287,7 @@ def test_then_it_is_sent_again_under_the_same_key_where_the_other_side_takes_key
     assert workshop.run(called).replayed
 
 
-def test_and_never_where_it_takes_none(workshop):
+def test_an_open_call_is_never_sent_again_where_the_other_side_takes_no_keys(workshop):
     called = silent(workshop)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
@@ -317,7 +317,7 @@ def test_a_first_step_that_is_a_call_keeps_its_key_from_another_amount(workshop)
 
 
 @pytest.mark.full
-def test_nor_once_the_other_side_may_have_forgotten_the_key(workshop):
+def test_an_open_call_is_not_sent_again_once_the_other_side_may_have_forgotten_the_key(workshop):
     called = silent(workshop, downstream_takes_keys=True, downstream_retention=timedelta(milliseconds=1))
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)

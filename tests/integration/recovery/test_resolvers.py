@@ -64,7 +64,7 @@ def test_what_the_other_side_does_not_know_is_sent_again_where_it_takes_keys(wor
     assert workshop.sent == [("authorise", workshop.derived_key(called, "authorise"))] * 2
 
 
-def test_not_found_decides_nothing_where_it_takes_none(workshop):
+def test_not_found_decides_nothing_where_the_other_side_takes_no_keys(workshop):
     """The owner may have been suspended just before sending, and wake up now."""
     called = stale(workshop, [TimeoutError()], resolver=look_up(DidNotHappen()))
     swept = workshop.swept()

@@ -91,7 +91,7 @@ def test_a_lease_must_be_over_for_as_long_as_the_operation_says(workshop):
     assert workshop.sweep_outcomes() == [SweepOutcome.FINISHED]
 
 
-def test_that_of_a_claim_without_an_operation_for_as_long_as_the_setting_says(workshop, settings):
+def test_the_lease_of_a_claim_without_an_operation_must_be_over_for_as_long_as_the_setting_says(workshop, settings):
     settings.IDEMPOTENCY |= {"STALE_AFTER": timedelta(minutes=2)}
     workshop.abandoned(payment(workshop, ["yes"]), ago=90)
     assert workshop.sweep() == []
@@ -391,7 +391,7 @@ def test_a_record_that_cannot_be_read_needs_review_and_does_not_stop_the_others(
 
 
 @pytest.mark.full
-def test_nor_does_one_whose_operation_the_settings_have_become_too_small_for(workshop, settings, caplog):
+def test_an_operation_that_exceeds_the_limits_of_the_settings_does_not_stop_the_sweep(workshop, settings, caplog):
     stale(workshop, [TimeoutError(), "yes"], downstream_takes_keys=True, retention=timedelta(days=7))
     claim = workshop.abandoned(payment(workshop, ["yes"]), ago=60)
     settings.IDEMPOTENCY |= {"MAX_RETENTION": timedelta(days=2)}

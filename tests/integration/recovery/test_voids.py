@@ -90,7 +90,7 @@ def test_an_old_call_with_an_answer_counts_too_if_it_took_effect(workshop, answe
 
 
 @pytest.mark.wide
-def test_nor_does_a_reversal_begin_that_would_change_the_books_first(workshop):
+def test_a_late_reversal_does_not_begin_even_if_its_first_step_is_a_phase(workshop):
     def void(op, *, amount):
         op.phase("give back", lambda: workshop.effect("given back"))
         return op.finish(lambda: None, status=409)
@@ -101,7 +101,7 @@ def test_nor_does_a_reversal_begin_that_would_change_the_books_first(workshop):
 
 
 @pytest.mark.wide
-def test_nor_can_one_that_was_interrupted_catch_the_refusal_of_its_call_and_finish(workshop):
+def test_an_interrupted_reversal_cannot_catch_the_refusal_of_its_late_call_and_finish(workshop):
     killed = [KeyboardInterrupt]
 
     def void(op, *, amount):
@@ -216,7 +216,7 @@ def test_a_reversal_may_send_the_open_call_once_more_to_have_something_to_revers
 
 
 @pytest.mark.full
-def test_with_that_the_reversal_has_begun(workshop):
+def test_a_reversal_has_begun_once_it_has_sent_the_open_call_again(workshop):
     """Killed behind it, the operation would have gone on as if nobody had begun to reverse it."""
     killed = [KeyboardInterrupt]
 

@@ -414,7 +414,9 @@ def test_without_cover_that_role_still_answers_what_is_recorded(lab, settings):
 @pytest.mark.parametrize(
     ("change", "refusal"), [("expires_at = now()", StoreUnavailable), ("fingerprint = sha256('other')", KeyReused)]
 )
-def test_but_only_to_the_same_request_and_until_the_record_expires(lab, settings, change, refusal):
+def test_without_a_partition_only_the_same_request_is_replayed_and_only_until_its_record_expires(
+    lab, settings, change, refusal
+):
     """An expired key is free again. Its view would run, and only the seal would fail."""
     claim_through_the_service(settings, lab.aliases[0]).finish(HandlerResult(201, lambda: CREATED))
     lab.do(f"UPDATE idempotency_key SET {change}")

@@ -114,7 +114,7 @@ def test_a_view_that_goes_on_after_a_deadlock_keeps_nothing(backend, begin, acco
 
 
 @pytest.mark.parametrize("mode", TRANSACTIONAL)
-def test_nor_does_one_that_meets_the_deadlock_on_another_database(backend, begin, accounts, mode):
+def test_a_view_that_goes_on_after_a_deadlock_on_another_database_keeps_nothing(backend, begin, accounts, mode):
     lab, alias = backend.laboratory, backend.session().alias
     other = lab.session()
     block = transaction.atomic(using=other)

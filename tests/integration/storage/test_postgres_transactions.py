@@ -50,7 +50,7 @@ def test_a_claim_that_begins_the_next_transaction_is_committed_and_what_follows_
     assert shared_lab.ask(limit, alias=owner.alias) == "0"
 
 
-def test_so_is_what_it_finds_answered(owner, rival):
+def test_a_claim_that_begins_the_next_transaction_returns_the_record_that_it_finds(owner, rival):
     running, sealed = owner.own(new_claim()), owner.sealed(new_claim())
     for claim in (running, sealed):
         with rival.undone():

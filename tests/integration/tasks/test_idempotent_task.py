@@ -179,7 +179,7 @@ class TestDelivery:
         mail().run(7)
         assert sent == ["Sms", "Mail"]
 
-    def test_nor_do_two_tasks_of_one_class(self, worker):
+    def test_two_tasks_of_one_class_do_not_share_their_keys(self, worker):
         class Export(IdempotentTask):
             def __init__(self, kind):
                 self.name = f"tests.export.{kind}"
@@ -403,7 +403,7 @@ class TestDelivery:
             worker.work()
         assert not rejected.value.requeue
 
-    def test_nor_is_one_whose_countdown_is_the_text_of_a_header(self, worker):
+    def test_a_retry_whose_countdown_is_the_text_of_a_header_is_not_tried_for_ever(self, worker):
         worker.declare(lambda self, order: self.retry(countdown="60"), "textual", bind=True, max_retries=3).delay(7)
         with pytest.raises(Reject) as rejected:
             worker.work()
@@ -536,7 +536,9 @@ class TestDelivery:
         sleep.assert_called_once_with(1)
 
     @pytest.mark.parametrize("catcher", ["nobody", "a decorator", "a base class"])
-    def test_so_it_is_if_the_function_has_asked_for_the_retry(self, worker, monkeypatch, sleep, catcher):
+    def test_a_message_is_delivered_again_if_the_broker_refuses_the_retry_of_the_function(
+        self, worker, monkeypatch, sleep, catcher
+    ):
         def catch(function):
             @wraps(function)
             def retry_after_errors(self, order):
@@ -566,7 +568,7 @@ class TestDelivery:
             worker.work()
         assert Group.objects.filter(name="tests.stored").exists()
 
-    def test_nor_with_the_transaction_of_a_base_class(self, worker, monkeypatch):
+    def test_a_retry_in_an_outbox_is_not_rolled_back_with_the_transaction_of_a_base_class(self, worker, monkeypatch):
         class AtomicTask(DjangoTask):
             @transaction.atomic
             def __call__(self, *args):

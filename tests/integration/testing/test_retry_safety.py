@@ -396,7 +396,7 @@ def test_a_client_sends_a_key_with_each_request_that_has_none(kind):
 
 
 @pytest.mark.django_db
-def test_the_asynchronous_client_does_so_too(settings):
+def test_the_asynchronous_client_sends_a_new_key_unless_it_is_given_one(settings):
     protected = idempotent_view(scope=lambda request: "ann")(pay)
     settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": [path("pay/", protected)]})
     post = async_to_sync(AsyncClient().post)
