@@ -58,8 +58,8 @@ class IdempotentTask(HookedTask):
     """The base of a task whose function is under ``once``: ``@shared_task(base=IdempotentTask)``.
 
     If its worker is killed, the message is delivered again. If the key is in use, or the database is down, the task is
-    retried after the ``retry_after`` of the error, and then less and less often. Work that outlasts a limit of this
-    package runs at most three times.
+    retried after the ``retry_after`` of the error, and then less and less often. A task that keeps losing its lease, or
+    going too long without a query, fails after at most three runs.
     """
 
     acks_late = True
@@ -67,7 +67,9 @@ class IdempotentTask(HookedTask):
     max_retries = None
 
     give_up_after = timedelta(hours=1)
-    """How long a task waits for its key, at least one lease. Without ``max_retries``, also its other pauses in all."""
+    """How long the task is retried while its key is in use or the database fails. For a key in use, it waits at least
+    one lease. If ``max_retries`` is not set, retries for other errors also stop once their delays add up to this
+    time."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)

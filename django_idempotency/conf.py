@@ -146,8 +146,8 @@ SETTINGS: dict[str, Setting] = {
     "OBSERVE_ONLY": Setting(
         False,
         boolean,
-        "Protect nothing: count and log which keys clients send, and refuse no request because of its key. For the "
-        "time before a roll-out.",
+        "Protect nothing: count and log which keys clients send, and refuse no request because of its key. Use it "
+        "before you turn protection on.",
     ),
     "ENCRYPTION_KEYS": Setting(
         None,
@@ -217,7 +217,7 @@ SETTINGS: dict[str, Setting] = {
     "FLAT_DATABASES": Setting(
         None,
         _flat_aliases,
-        "Aliases of PostgreSQL whose keys migrate moves into a table without partitions, for Citus.",
+        "PostgreSQL aliases that keep keys in a table without partitions, for Citus. Run migrate to move the keys.",
         kind=tuple,
     ),
     "FIRST_SENT_HEADER": Setting(
@@ -233,7 +233,7 @@ SETTINGS: dict[str, Setting] = {
     "UNPROTECTED": Setting(
         None,
         _urls,
-        'Beginnings of URLs that need no protection, such as ["/api/token/"]. If it is set, a check names all other '
+        'URL prefixes that need no protection, such as ["/api/token/"]. If it is set, a check names all other '
         "endpoints without protection. None: no check.",
         kind=tuple,
     ),

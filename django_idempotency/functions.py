@@ -66,14 +66,13 @@ def once(
 
     :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
         arguments by name. A key is any text that is not empty.
-    :param name: identifies the function in records. The default is its dotted path, or the name of its operation. Under
-        another name, each key runs again. If a function makes others, such as one for each country, each needs its own
-        name.
+    :param name: identifies the function in records. The default is its dotted path, or the name of its operation. If
+        the name changes, keys that were already used run again. Functions made by a factory each need their own name.
     :param tenant: whom the key belongs to, if two tenants can have the same one: a template or a callable, as for
         ``key``.
-    :param fields: of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes, body_codec,
-        using and fingerprint. Without a mode, the function joins an open transaction (ATOMIC), and is LEASED
-        otherwise. An operation has its own fields.
+    :param fields: these fields of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes,
+        body_codec, using and fingerprint. Without a mode, the function joins an open transaction (ATOMIC), and is
+        LEASED otherwise. For an operation, set the fields on ``@operation`` instead.
     :raises PolicyError: an argument is wrong.
     :raises TypeError: what is decorated cannot be protected.
     """

@@ -28,7 +28,7 @@ def beat_schedule(
 
     :param databases: aliases that get tasks of their own, so that a server that hangs does not hold up the others.
         Name all of IDEMPOTENCY["DATABASES"]. By default, each task goes through all of them.
-    :param sweep_every: how long a stale claim waits at most. If there is none, a sweep is one query for each database.
+    :param sweep_every: the time between sweeps.
     :param make_partitions_every: None if the database role of the workers may not create tables.
     :param prune_every: None if the role may not drop tables.
     :param options: options of the tasks, such as ``queue="low"``.

@@ -20,12 +20,12 @@ _RETENTION = timedelta(days=4)
 def webhook_policy(
     provider: str | Callable[[Any], str | None], *, hook: Callable[[Any], object] | None = None, **fields: Any
 ) -> IdempotencyPolicy:
-    """Return a policy under which the id of an event decides, whatever its body is, and only a success is recorded.
+    """Return a policy that recognises a repeated event by its id, ignores its body, and records only successes.
 
     :param provider: the owner of the ids: a name such as ``"stripe"``, or ``callable(request)`` that returns one.
     :param hook: ``callable(request)`` that tells subscriptions apart, if the provider sends one id to several.
-    :param fields: of :class:`IdempotencyPolicy`. ``key`` finds the id, and ``verify`` checks the signature. The default
-        ``retention`` is four days.
+    :param fields: fields of :class:`IdempotencyPolicy`. ``key`` finds the id, and ``verify`` checks the signature. The
+        default ``retention`` is four days.
     :raises PolicyError: an argument is wrong.
     """
     if not (hook is None or callable(hook)):

@@ -8,7 +8,7 @@ _PURPOSE = "django-idempotency derived key 1"
 
 
 def derive_key(scope: str, key: str, step: str, *, hexadecimal: bool = False, namespace: str | None = None) -> str:
-    """Return the key under which ``step`` of the intent (``scope``, ``key``) is sent to another system.
+    """Return the idempotency key to send to another system for ``step``. Equal arguments give the same key.
 
     It is the SHA-256 over purpose, scope, key and step, each in UTF-8 and preceded by its length as eight bytes, big
     end first. By default, return its first 16 bytes as a UUID of version 8 (RFC 9562, section 5.8) whose byte 8 is odd.

@@ -54,17 +54,17 @@ class BodyCodec:
 class IdempotencyPolicy:
     """How an endpoint handles idempotency keys. A field that is None takes the value of the setting of its name.
 
-    :param required: refuse a request without a key (400 missing-key). If False, such a request runs unprotected; in
-        PHASED mode it runs under a key of its own, with which a sweeper can finish it and no client can repeat it.
+    :param required: refuse a request without a key (400 missing-key). If False, such a request runs unprotected. In
+        PHASED mode it gets a generated key, so a sweeper can finish it, but a client's retry counts as a new request.
     :param methods: the HTTP methods that need a key.
-    :param mode: which transactions the claim, the effect and the seal share.
-    :param key: ``callable(request)`` that returns the key or None, if it is not in the header that the setting HEADER
-        names. ``django_idempotency.keys`` has some.
+    :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
+    :param key: ``callable(request)`` that returns the key or None. Use it if the key is not in the usual header.
+        ``django_idempotency.keys`` has helpers for other headers, bodies and forms.
     :param scope: ``callable(request) -> str`` that returns the owner of the key, instead of the authenticated user. An
         empty string refuses the request.
     :param fingerprint: which parts of the body and which headers must be the same in a retry.
-    :param lease: how long a claim is valid without renewal. If it is set, here or in the settings, it is also how long
-        an ATOMIC transaction may go without a statement. Otherwise, RENEWAL_CAP is.
+    :param lease: how long a claim is valid without renewal. If you set it, here or in the settings, it also replaces
+        RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
         the other modes it gets 409 at once.
     :param retention: how long a sealed record answers retries; at most the setting MAX_RETENTION.
@@ -73,16 +73,16 @@ class IdempotencyPolicy:
     :param replay_headers: the names of the response headers to replay. None replays all that describe the result.
     :param using: the alias of the database that the effects commit in, or ``callable(scope) -> alias``.
     :param endpoint: a name that replaces the view's, so that retries survive a renaming of the view.
-    :param body_codec: how bodies are stored, such as encrypted.
+    :param body_codec: a :class:`BodyCodec` that transforms stored response bodies, for example to encrypt them.
     :param refuse_late: refuse (410 too-late) a request that was first sent longer ago than the retention and has no
         record, instead of running it as new. The client sends the time in the header that the setting FIRST_SENT_HEADER
         names, or in its key.
-    :param trust_uuid7: if the key is a UUID of version 7, take its time for when the request was first sent.
+    :param trust_uuid7: if the key is a UUID of version 7, use its timestamp as the time of the first attempt.
     :param compact: in a generic view of the REST framework, record the id of the object instead of the body. A replay
         shows the object as it is then. Other views, and those in PHASED mode, record as usual.
-    :param verify: ``callable(request)`` that returns True if the signature of a request is valid. It can be
-        asynchronous, and ``django_idempotency.signatures`` has some. Every other request gets 403 before its key is
-        read, also under OBSERVE_ONLY. ``methods`` is then POST by default, and all other methods get 405.
+    :param verify: ``callable(request)`` that returns True if the signature of a request is valid, such as those in
+        ``django_idempotency.signatures``. It can be asynchronous. A request that fails it gets 403 before its key is
+        read, even under OBSERVE_ONLY. With ``verify``, ``methods`` defaults to POST, and all other methods get 405.
     :param allow_anonymous: if a caller is not authenticated and the scope has no name for them, run the request
         unprotected instead of refusing it (403 anonymous-scope). In PHASED mode it is still refused, because its retry
         would call the other system again.

@@ -42,7 +42,7 @@ class RequestOutcome(str, Enum):
     """Its caller is anonymous, its signature is invalid, or its body cannot be compared with a retry."""
 
     LATE = "late"
-    """No record stands under its key, and one that did may be gone. It was refused, or ran, as its policy says."""
+    """It came so late that an earlier record may have expired. It was refused or ran, depending on ``refuse_late``."""
 
     NEARLY_LATE = "nearly_late"
     """It came in the last quarter of the retention of its record. It also counts with its own outcome."""

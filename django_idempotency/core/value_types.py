@@ -77,7 +77,7 @@ def register_type(
     encode: Callable[[Value], Any] | None = None,
     decode: Callable[[Any], Value] | None = None,
 ) -> None:
-    """Let values of a class come back from records with their type. Call it in ``AppConfig.ready()``.
+    """Register a class, so that stored values are restored as its instances. Call it in ``AppConfig.ready()``.
 
     Enums, dataclasses, named tuples and pydantic models need neither ``encode`` nor ``decode``.
 

@@ -106,26 +106,25 @@ def operation(
 ) -> Callable[[Callable[Concatenate[Op, Parameters], Answer]], Operation[Parameters]]:
     """Declare ``function(op, **parameters)``, which returns ``op.finish(...)``, as an operation.
 
-    :param name: identifies the operation in records. If you rename it, operations in flight need review. If ``@once``
-        is above it and has no ``name``, give it the old one, or each key runs again.
+    :param name: identifies the operation in records. If you change it, operations in flight need review. Under
+        ``@once``, also pass the old name as ``@once(name=...)``, or keys that were already used run again.
     :param downstream_takes_keys: the other system returns its recorded answer if it gets a key again. Only then is a
         call without an answer sent again.
     :param resolver: ``callable(record)`` that asks the other system about ``record.progress.open_call`` and returns
         :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. A retry or a sweeper calls it, outside any
         transaction.
-    :param void: ``function(op, **parameters)`` that reverses an effect whose outcome is unknown, and finishes with the
-        answer for the client. Its calls need names of their own: a call with the name of the open call sends the
-        unanswered request again. The reversal must also hold if that request arrives later, because its owner may have
-        been suspended before it was sent.
-    :param call_timeout: the longest time that a call takes.
+    :param void: ``function(op, **parameters)`` that reverses a call whose outcome is unknown, and returns
+        ``op.finish(...)``. Give its calls new names: reusing the name of the unanswered call sends that request again.
+        The reversal must work even if the original request arrives after it, as from a suspended worker.
+    :param call_timeout: the longest time that a call may take. To enforce it, pass ``op.call_timeout`` to your client.
     :param downstream_retention: how long the other system remembers a key. After three quarters of that time, a call is
         neither sent again nor reversed.
     :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice the longest
         time-out of a call).
     :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.
-    :param systems: each :class:`System` that a call names. The options above are their defaults.
-    :param fields: of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes, body_codec, using and
-        fingerprint. The others belong to a view.
+    :param systems: every :class:`System` that you pass to ``op.call``. The options above are their defaults.
+    :param fields: these fields of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes,
+        body_codec, using and fingerprint. Set the others on the view.
     :raises PolicyError: an argument is wrong.
     """
     _check(name, fields)

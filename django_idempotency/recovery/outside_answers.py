@@ -45,8 +45,9 @@ def answer_call(
     :param outcome: ``Happened(result)``, or ``Happened(result, declined=True)``. The result must have the form that
         the function of the call returns.
     :param using: the database of the key. By default, all of IDEMPOTENCY["DATABASES"] are searched.
-    :param only_if: ``callable(record)`` that gets what a resolver gets, and returns whether the answer belongs to this
-        call. A client may use an expired key again, so an event that is older than the call does not.
+    :param only_if: ``callable(record)`` that returns whether the answer belongs to this call. It gets the same record
+        as a resolver. Use it to ignore an event that is older than the call, in case a client has reused an expired
+        key.
     :returns: whether it was recorded. Nothing changes if the key is unknown, if the call has an answer already, or if
         a ``void`` has begun to reverse it.
     :raises NotStorable: the result cannot be stored.

@@ -50,7 +50,8 @@ def protect(
 ) -> Any:
     """Return a copy of URL patterns whose views are safe to retry.
 
-    A view keeps a protection of its own. A view that cannot be protected stays as it is, and a system check names it.
+    A view that is already protected keeps its own policy. A view that cannot be protected is left unchanged, and a
+    system check reports it.
 
     :param urls: the result of ``include()``, or a list of patterns such as ``router.urls``.
     :param exclude: view classes, view functions, and names of URLs. In a name, ``*`` stands for any text.
