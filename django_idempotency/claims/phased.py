@@ -262,8 +262,8 @@ class PhasedClaim(CommittedClaim):
         """Record that ``call`` is about to be sent. If this raises an error, it must not be sent."""
         self.doubt = None
         self.record(before.with_step(call))
-        # The call will not be sent. Remove it, or a later attempt would assume that it may have been.
         if self._has_lost_connection:
+            # The call will not be sent. Remove it, or a later attempt would assume that it may have been.
             self.record(before)
         self.require_same_connection()
         try:
