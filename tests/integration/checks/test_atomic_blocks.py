@@ -110,8 +110,6 @@ class TestAtomicBlocks:
         view = guard(idempotent_view(scope=by_header)(plain_view))
         guarded_class = method_decorator(guard, "dispatch")(type("Guarded", (ProtectedView,), {}))
         assert of_views(view, guarded_class.as_view()) == []
-            of_views(view, method_decorator(guard, "dispatch")(type("Guarded", (ProtectedView,), {})).as_view()) == []
-        )
         assert ids(of_views(transaction.atomic(view))) == {"E022"}
 
     def test_on_another_database_than_that_of_its_keys(self, of_views, settings, add_database):
