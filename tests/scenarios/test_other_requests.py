@@ -81,7 +81,7 @@ def test_a_country_is_no_language_even_if_a_cms_would_take_its_path(site, settin
     assert problem(site.send(to="/de/subscribe/")) == "key-reused"
 
 
-def test_a_suffix_by_which_it_does_not(site):
+def test_a_suffix_by_which_the_view_does_not_choose_its_renderer(site):
     class Export(IdempotencyMixin, APIView):
         def get_format_suffix(self, **kwargs):
             return None

@@ -210,7 +210,7 @@ def test_headers_of_the_result_are_replayed():
 
 
 @each("change", [str, str.lower])
-def test_headers_of_one_exchange_are_not(change):
+def test_headers_of_one_exchange_are_not_replayed(change):
     names = {change(name) for name in DROPPED}
     response = HttpResponse(b"x", headers=dict.fromkeys(names, "1"))
     assert not names & set(again(response).headers)
