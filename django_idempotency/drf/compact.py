@@ -1,6 +1,6 @@
-"""Compact records: the id of an object in place of the body, which a replay renders anew.
+"""Compact records store an object's id instead of the body, and a replay serializes the object again.
 
-The id is a note among the headers, and the record has no body. So code that does not know the note answers 410.
+The id is stored as a pseudo-header. A release that does not know it sees a record without a body, and answers 410.
 """
 
 # ruff: noqa: SLF001 - Django documents these attributes of models.
@@ -31,7 +31,14 @@ logger = logging.getLogger("django_idempotency")
 
 _OBJECT = ":object"
 
-_OF_THE_BODY = {"content-type", "content-language", "etag", "last-modified", *map(str.lower, PACKED_HEADERS), PACKED[0]}
+_BODY_HEADERS = {
+    "content-type",
+    "content-language",
+    "etag",
+    "last-modified",
+    *map(str.lower, PACKED_HEADERS),
+    PACKED[0],
+}
 """These describe the first body, and may be wrong for a later one."""
 
 
@@ -49,7 +56,7 @@ def _capture(view: Any, response: HttpResponseBase, policy: ResolvedPolicy) -> R
     reference = f"{instance._meta.label_lower} {instance._meta.pk.value_to_string(instance)}"
     if not _can_render_again(view, reference, response):
         return recorded
-    headers = [pair for pair in recorded.headers if pair[0].lower() not in _OF_THE_BODY]
+    headers = [pair for pair in recorded.headers if pair[0].lower() not in _BODY_HEADERS]
     return RecordedResponse(recorded.status, (*headers, (_OBJECT, reference)), None)
 
 
@@ -71,7 +78,7 @@ def _replay(view: Any, recorded: RecordedResponse, policy: ResolvedPolicy, reque
         return replay(recorded, policy, request)
     try:
         with outage_reported(), transaction.atomic(using=write_alias(view)):
-            view.idempotent_transaction_began(view.request)  # That of the claim has ended.
+            view.idempotent_transaction_began(view.request)  # The claim's transaction has ended, with its SET LOCAL.
             rendered = _render(view, reference, recorded.status)
     except Http404:
         return replay(recorded, policy, request)  # 410, because a 404 would say that nothing was executed.
@@ -85,7 +92,7 @@ def _render(view: Any, reference: str, status: int) -> Response:
 
     if type(view).get_object is not GenericAPIView.get_object:  # The override may check access.
         if lookup_argument(view) not in view.kwargs:
-            raise Http404  # It cannot be asked, so the first request keeps its body.
+            raise Http404  # get_object() needs the URL argument, so the full body is recorded instead.
         view.get_object()
     label, _, pk = reference.partition(" ")
     queryset = view.filter_queryset(view.get_queryset()).using(write_alias(view))  # A replica may lag.

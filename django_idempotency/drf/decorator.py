@@ -15,11 +15,11 @@ from ..http.layers import is_dummy
 from ..http.subclasses import build_subclass, find_argument_taker, is_decorated, rebuild_view
 from ..http.validation import ASYNC_REST, is_ninja_operation
 from .mixin import IdempotencyMixin
-from .policies import Mark, require_in_force
+from .policies import Mark, require_mark_applied
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
-_OF_METHOD_DECORATOR = Mark(IdempotencyPolicy())
+_METHOD_DECORATOR_MARK = Mark(IdempotencyPolicy())
 
 
 @overload
@@ -42,10 +42,10 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
     :raises TypeError: this decorator cannot protect the handler.
     """
     if target is not None and not isinstance(target, IdempotencyPolicy):
-        # method_decorator passes a stand-in of its own at the declaration, and a new partial for each call.
+        # method_decorator passes a dummy function when the class is defined, and a new partial on each call.
         inner = unwrap(target, stop=lambda layer: isinstance(layer, partial))
         is_method = isinstance(inner, partial) or is_dummy(inner)
-        return _mark(target, _OF_METHOD_DECORATOR if is_method and not fields else Mark(build_policy(None, fields)))
+        return _mark(target, _METHOD_DECORATOR_MARK if is_method and not fields else Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))
     return lambda handler: _mark(handler, mark)
 
@@ -68,7 +68,7 @@ def _mark(handler: Any, mark: Mark) -> Any:
 
     @wraps(handler)
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        require_in_force((*args[:2], *kwargs.values()), mark, getattr(handler, "__qualname__", repr(handler)))
+        require_mark_applied((*args[:2], *kwargs.values()), mark, getattr(handler, "__qualname__", repr(handler)))
         return handler(*args, **kwargs)
 
     guarded.idempotency_mark = mark  # type: ignore[attr-defined]

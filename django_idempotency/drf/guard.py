@@ -1,7 +1,7 @@
 """Guard the handlers of a REST framework view for one request.
 
-The guard stands between ``initial`` and the handler, so authentication, permissions and throttles come before the key.
-It seals the response that ``finalize_response`` returns, as the project made it.
+The guard runs between ``initial`` and the handler, so authentication, permissions and throttles are checked before the
+key is claimed. It seals the response that ``finalize_response`` returns, including the project's changes.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from ..core.keys import check_sent_key
 from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..http.atomic_requests import leads_to, transactions_of
-from ..http.bodies import has_broken_off, stop_keeping
+from ..http.bodies import has_broken_off, stop_buffering
 from ..http.layers import dotted_path
 from ..http.lifecycle import FrameworkAdapter
 from ..http.plan import Plan
 from ..http.requests import has_key, read_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
-from ..storage.errors import is_out_of_reach
+from ..storage.errors import is_connection_failure
 from .compact import with_compact_records
 from .hooks import Hooks, read_view_content
 from .policies import actions_of, find_plan
@@ -60,6 +60,9 @@ _PROPERTIES = (property, cached_property, functional.cached_property)
 _UNSAFE = frozenset(map(str.lower, UNSAFE_METHODS))
 
 _INCOMPLETE = "The body is incomplete."
+
+DEFERRED_GUARD = "_idempotency_deferred_guard"
+"""The attribute of a view that holds its guard until ``initial`` has shown whether the request needs one."""
 
 
 class Guard(FrameworkAdapter):
@@ -90,38 +93,54 @@ class Guard(FrameworkAdapter):
         self._sent_method = (request.method or "").lower()
         self._patched = {"initial", "handle_exception"}
         """The names of the view's attributes that this guard has replaced."""
-        self._before = vars(view).copy()
-        """The attributes of the view. In a local variable, reports of errors would show them."""
+        self._original_attributes = vars(view).copy()
+        """The view's original attributes. Not a local variable, which error reports would show."""
         self._calls = 0
         """How often a handler was called. A ``dispatch`` may call one for each item of a list."""
         self._is_running = False
         """Whether a handler is running now."""
-        self._has_failed = False
-        """Whether the view has made its response of an exception. Some projects send each error with status 200."""
+        self._handled_exception = False
+        """Whether ``handle_exception`` has run. The status cannot tell: some projects send errors with status 200."""
         self._replacement: HttpResponse | None = None
         """A recorded response or a refusal, which is sent instead of the response of the view."""
-        self._failure: Callable[[], Exception] = TransactionConflict
+        self._claim_error: Callable[[], Exception] = TransactionConflict
         """Returns the error that has prevented the claim."""
-        self._unusual_handler = ""
+        self._swapped_handler = ""
 
-    def call(self, dispatch: Handler) -> HttpResponseBase:
-        """Call ``dispatch`` with guarded handlers, and return the response to send."""
-        self._has_own_ending = (
+    def call(self, dispatch: Handler, defer: bool) -> HttpResponseBase:
+        """Call ``dispatch`` with guarded handlers, and return the response to send.
+
+        :param defer: patch nothing yet. The mixin's ``initial`` will call ``guard_if_needed``.
+        """
+        self._runs_code_after_handler = (
             getattr(dispatch, "__func__", None) is not APIView.dispatch
             or getattr(self._view.finalize_response, "__func__", None) is not APIView.finalize_response
         )
-        self._guard_handlers()
+        if defer:
+            setattr(self._view, DEFERRED_GUARD, self)
+            self._patched.add(DEFERRED_GUARD)
+        else:
+            self._guard_handlers()
         response = self._finish(self._dispatch(dispatch, self.args, self.kwargs))
         self._refuse_loop(response)
         return response
 
+    def guard_if_needed(self, request: Request) -> None:
+        """Guard a safe request after all if authentication or other code has changed its method or its policy."""
+        method = (request.method or "").lower()
+        handler = getattr(self._view, method, None) if method == self._sent_method else None
+        if handler is None or find_plan(self._view, method, handler, request) is not None:
+            self._guard_handlers()
+        else:
+            self._calls += 1  # dispatch() calls the handler directly, which _finish must not mistake for a bypass.
+
     def restore_view(self) -> None:
-        """A project's own dispatch may try the same view once more, which needs a guard of its own."""
-        self._failure = TransactionConflict  # The traceback leads back here, and would keep the request alive.
+        """Remove the patches. An outer ``dispatch`` may call the same view instance again, with a new guard."""
+        self._claim_error = TransactionConflict  # Break the reference cycle through the traceback.
         for name in self._patched:
             vars(self._view).pop(name, None)
-            if name in self._before:
-                vars(self._view)[name] = self._before[name]
+            if name in self._original_attributes:
+                vars(self._view)[name] = self._original_attributes[name]
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         if getattr(self._view.get_idempotency_key, "__func__", None) is Hooks.get_idempotency_key:
@@ -139,19 +158,19 @@ class Guard(FrameworkAdapter):
             and policy.scope is None
             and getattr(view.get_idempotency_scope, "__func__", None) is Hooks.get_idempotency_scope
             and getattr(view.get_idempotency_fingerprint, "__func__", None) is Hooks.get_idempotency_fingerprint
-        ):  # The principal is the user, who need not be named again.
+        ):  # The principal already identifies the user, so skip a second look-up.
             content = read_view_content(view, self.view_request, policy, principal)
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
-        return replace(content, handler=self._unusual_handler) if self._unusual_handler else content
+        return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         view = self._view
         try:
             response = dispatch(self.request, *args, **kwargs)
         except Exception as error:
-            # Only a refusal by the handler. One by finalize_response denies the caller the response.
-            if error is self.exception and self.drop_late_refusal(error):
+            # Only the handler's exception is ignored. If finalize_response denies access, that must stand.
+            if error is self.exception and self.ignore_error_after_seal(error):
                 return finalize_plainly(make_placeholder(HttpResponse()), view)
             if self._replacement is None or isinstance(error, DENIALS):
                 raise
@@ -169,13 +188,13 @@ class Guard(FrameworkAdapter):
             self._replace_handlers()
 
         def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
-            if is_out_of_reach(exc) and self.find_unclaimed():
-                raise exc  # It becomes a 503. An exception handler of the project may make 500 of any error.
+            if is_connection_failure(exc) and self.find_unclaimed_endpoint():
+                raise exc  # serve() sends a 503. The project's exception handler might turn it into a 500.
             is_second_read = isinstance(exc, RawPostDataException) and has_broken_off(self.request)
             if (isinstance(exc, UnreadablePostError) or is_second_read) and not self._calls:
-                exc = exceptions.ParseError(_INCOMPLETE)  # Otherwise, any stranger could cause a 500.
-            self._has_failed = True
-            stop_keeping(self.request)  # The exception handler may log the beginning of a stranger's upload.
+                exc = exceptions.ParseError(_INCOMPLETE)  # Otherwise, an anonymous client could cause a 500.
+            self._handled_exception = True
+            stop_buffering(self.request)  # Logging the first bytes of an upload must not buffer all of it.
             return handle_exception(exc, *args, **kwargs)
 
         self._replace_handlers()
@@ -184,14 +203,16 @@ class Guard(FrameworkAdapter):
 
     def _replace_handlers(self) -> None:
         view = self._view
-        # All unsafe methods, because the view may choose another one than that of the request, such as from a header.
+        # All unsafe methods, because the view may still change request.method, for example from an override header.
         for method in {*_UNSAFE, self._sent_method}:
-            if method not in view.http_method_names:  # The REST framework also serves ("post"), which is a string.
+            if method not in view.http_method_names:  # Not a set operation: ("post"), a string, works there too.
                 continue
-            # The view of a blog may keep a row in self.post, or look one up there when it knows its caller.
+            # self.post may be a blog post, or a property that needs the authenticated user. Do not evaluate that.
             declared = getattr(type(view), method, None)
-            is_look_up = declared is not None and isinstance(declared, _PROPERTIES)
-            handler = None if is_look_up and method != str(self.request.method).lower() else getattr(view, method, None)
+            is_property = declared is not None and isinstance(declared, _PROPERTIES)
+            handler = (
+                None if is_property and method != str(self.request.method).lower() else getattr(view, method, None)
+            )
             if callable(handler) and not isinstance(handler, _GuardedHandler):
                 setattr(view, method, _GuardedHandler(self._handle, method, handler))
                 self._patched.add(method)
@@ -202,64 +223,64 @@ class Guard(FrameworkAdapter):
         if self._is_running:  # One handler calls another one.
             return handler(*args, **kwargs)
         if (sent := self._replacement) is not None:
-            # With empty data: the body is about all calls, and the dispatch may keep or render it for each of them.
+            # A batch calls the handler for each item. The replacement covers the whole batch, so each gets empty data.
             return make_placeholder(HttpResponse(b"{}", status=sent.status_code, headers=sent.headers))
         request = args[0] if args else self._view.request
-        plan = find_plan(self._view, method, handler, request, self._name_method(request.method))
+        plan = find_plan(self._view, method, handler, request, self._requested_method(request.method))
         self._calls += 1
         self._is_running, self.exception = True, None
         try:
-            self._admit(plan, request, method, handler)
+            self._claim_once(plan, request, method, handler)
             if self._replacement is not None:
                 return make_placeholder(self._replacement)
             if has_broken_off(self.request):  # The handler could take the body for an empty one.
                 raise exceptions.ParseError(_INCOMPLETE)  # noqa: TRY301
             return handler(*args, **kwargs)
         except Exception as error:
-            if self.is_refusal(error, of_handler=True):
-                # Not raised further, because an exception handler of the project could only make it less exact.
+            if self.is_refusal(error, from_handler=True):
+                # Not re-raised, because the project's exception handler could lose its status and details.
                 self._replacement = self._render_refusal(self._abandon(error))
                 return make_placeholder(self._replacement)
             self.exception = error
-            if self.claim and self._calls == 1:  # Later, it would undo the earlier calls too. _finish decides then.
+            if self.claim and self._calls == 1:  # In a batch, this would undo earlier items too, so _finish decides.
                 self.claim.undo(error)
             raise
         finally:
             self._is_running = False
-            if self.claim and (self._has_own_ending or self.exception is not None):
-                self.claim.keep_resets()  # More code of the project runs before the commit.
+            if self.claim and (self._runs_code_after_handler or self.exception is not None):
+                self.claim.record_setting_resets()  # The project may still RESET a setting in the transaction.
 
-    def _admit(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
+    def _claim_once(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
         """Claim the key at the first call of a handler. Later calls share that claim, or its failure."""
         if self.claim:
             self.claim.require_connection()  # Without the transaction, the writes would commit at once.
-        elif self.is_in_charge:
-            raise self._failure()
+        elif self.is_protecting:
+            raise self._claim_error()
         elif plan is None:
-            stop_keeping(self.request)
+            stop_buffering(self.request)
         else:
-            self.view_request, self._unusual_handler = request, _name_if_unusual(self._view, request, method, handler)
+            self.view_request, self._swapped_handler = request, _name_if_swapped(self._view, request, method, handler)
             try:
                 self._replacement = self.enter(with_compact_records(plan, self._view) if plan.policy.compact else plan)
             except Exception as error:
-                # With this traceback, which would grow each time that the error is raised again.
-                self._failure = partial(error.with_traceback, error.__traceback__)
+                # Keep the original traceback, which would otherwise grow each time the error is re-raised.
+                self._claim_error = partial(error.with_traceback, error.__traceback__)
                 raise
 
     def _abandon(self, error: IdempotencyError) -> IdempotencyError:
         """Roll back, and return the error to send."""
         try:
             self.abandon(error)
-        except IdempotencyError as better:
-            return better
+        except IdempotencyError as replacement:
+            return replacement
         return error
 
-    def find_unclaimed(self) -> str | None:
+    def find_unclaimed_endpoint(self) -> str | None:
         """Return the endpoint if the request needs its key claimed, and reached no handler that would have done so."""
         if self._calls or not has_key(self.request, elsewhere=self._key_elsewhere):
             return None
         view, method = self._view, (self.request.method or "").lower()
-        named = self._name_method(method)
+        named = self._requested_method(method)
         try:
             plan = find_plan(view, method, getattr(view, method, None), view.request, named)
         except Exception:  # noqa: BLE001 - The policy may need the caller, or something else that initial() has not set.
@@ -267,7 +288,7 @@ class Guard(FrameworkAdapter):
             return endpoint_name(dotted_path(type(view)), action, named) if method in _UNSAFE else None
         return plan.endpoint if plan else None
 
-    def _name_method(self, chosen: str | None) -> str:
+    def _requested_method(self, chosen: str | None) -> str:
         """Return the method that the client has asked for. The view may choose another for a retry, as upserts do."""
         sent, chosen = self._sent_method, (chosen or "").lower()
         is_asked_for = chosen == sent or chosen in map(str.lower, read_method_overrides(self.request))
@@ -276,7 +297,11 @@ class Guard(FrameworkAdapter):
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
             return fill_placeholder(response, self._replacement)
-        if not (self._calls or self._has_failed) and 200 <= response.status_code < 300 and self.find_unclaimed():
+        if (
+            not (self._calls or self._handled_exception)
+            and 200 <= response.status_code < 300
+            and self.find_unclaimed_endpoint()
+        ):
             raise ImproperlyConfigured(
                 f"{type(self._view).__name__} answered without calling the handler of the HTTP method, so nothing "
                 "protects it from a retry. Look for a dispatch() of its own in a base class after IdempotencyMixin. "
@@ -288,12 +313,12 @@ class Guard(FrameworkAdapter):
                 self.exception = None
             elif self.claim:
                 self.claim.undo(self.exception)
-        # A page has the user's name and a CSRF token, and rendering it queries the database. So Django renders it after
-        # the commit, and a retry receives only the representation in it.
+        # A page of the browsable API contains the user's name and a CSRF token, and rendering it queries the database.
+        # So Django renders it after the commit, and only the data that it shows is recorded.
         if isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer):
             self.represent = partial(represent_page, view=self._view)
         if self.claim and (response.status_code >= 400 or post_render_callbacks(response)):
-            self.claim.keep_resets()  # Rendering is code of the project too, and may be rolled back.
+            self.claim.record_setting_resets()  # Rendering may RESET a setting, which a rollback would undo.
         return self.leave(response)
 
     def _refuse_loop(self, response: HttpResponseBase) -> None:
@@ -316,11 +341,11 @@ class Guard(FrameworkAdapter):
         placeholder = make_placeholder(self._replacement)
 
         def finalize(_: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
-            view.headers = view.default_response_headers  # The first response has used some of them up.
+            view.headers = view.default_response_headers  # The first finalize_response has popped Vary from them.
             return view.finalize_response(view.request, placeholder, *args, **kwargs)
 
         response = fill_placeholder(self._dispatch(finalize, view.args, view.kwargs), self._replacement)
-        vars(view)["response"] = response  # A dispatch further out may return it, and it still has the success.
+        vars(view)["response"] = response  # An outer dispatch may return view.response, which was the success.
         return response
 
     def _render_refusal(self, error: IdempotencyError) -> HttpResponse:
@@ -341,7 +366,7 @@ def is_guarded(view: Hooks) -> bool:
 
 
 def require_guard(view: Hooks, request: Request) -> None:
-    """Let the handler refuse to run without a guard. Not at once: ``initial`` may be called only for its checks."""
+    """Make the handler raise if it runs unguarded. Do not raise here: ``initial`` may be called only for its checks."""
     method = (request.method or "").lower()
     handler = getattr(view, method, None)
     if handler is None or find_current_claim() is not None or find_plan(view, method, handler, request) is None:
@@ -368,8 +393,8 @@ class _GuardedHandler(partial[HttpResponseBase]):
         return getattr(self.args[1], name)
 
 
-def _name_if_unusual(view: Hooks, request: Request, method: str, handler: Handler) -> str:
-    """Return a name for the handler if ``initial`` has chosen it, perhaps by a header that is not compared."""
+def _name_if_swapped(view: Hooks, request: Request, method: str, handler: Handler) -> str:
+    """Return the handler's name if ``initial`` has swapped it, or "". The fingerprint must include that choice."""
     routed = actions_of(view).get(method)
     action = getattr(view, "action", None) if routed else None  # Only viewsets reserve this name.
     usual = getattr(type(view), routed or method, None)

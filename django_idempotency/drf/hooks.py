@@ -46,7 +46,7 @@ class Hooks(_Base):
         schema and the refusal of a request without a key name only the place in the policy. An override that reads the
         body must leave it readable for the view, and catch its own errors under ``OBSERVE_ONLY``.
 
-        :raises MalformedKey: the request has a value for the key that is no key.
+        :raises MalformedKey: the request has an invalid key.
         """
         if policy is None:
             from ..compat.hooks import find_omitted_policy

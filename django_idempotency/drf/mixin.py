@@ -1,4 +1,4 @@
-"""``IdempotencyMixin``: it checks a view when that is made, and guards each request."""
+"""``IdempotencyMixin`` validates a view class when it is defined, and guards each request."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from ..http.bodies import keep_readable
 from ..http.layers import layers_of
 from ..http.requests import has_key
 from ..http.validation import ASYNC_REST, find_access_decorator
-from .guard import Guard, is_guarded, require_guard
+from ..internals.django.lengths import read_length
+from .guard import DEFERRED_GUARD, Guard, is_guarded, require_guard
 from .hooks import Hooks, overrides
 from .policies import actions_of, find_called, find_marks, mark_of
 from .schema import show_contract
@@ -45,7 +46,7 @@ class IdempotencyMixin(Hooks):
     def as_view(cls, *args: Any, **initkwargs: Any) -> Any:
         view = super().as_view(*args, **initkwargs)
         if IdempotencyMixin.dispatch in layers_of(cls.dispatch):
-            # Django copies the marks of decorators from there, such as those that a middleware restricts access by.
+            # Django copies decorators' attributes from dispatch to the view. Ours must not hide those of a base class.
             vars(view).update({**vars(super().dispatch), **vars(view)})
         _validate_handlers(cls, getattr(view, "actions", None))
         show_contract(cls)
@@ -54,19 +55,39 @@ class IdempotencyMixin(Hooks):
     def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         in_header = has_key(request)
         elsewhere = not in_header and _may_have_key_elsewhere(self)
+        defer = not (in_header or elsewhere) and _is_plain_read(self, request, super().dispatch, super().initial)
         # Authentication and permissions may read the body before it is known which policy an override chooses.
-        if in_header or elsewhere or overrides(type(self), "get_idempotency_policy"):
+        if in_header or elsewhere or (not defer and overrides(type(self), "get_idempotency_policy")):
             keep_readable(request)
         guard = Guard(self, request, args, kwargs, key_elsewhere=elsewhere)
         try:
-            return guard.serve(guard.call, super().dispatch)
+            return guard.serve(guard.call, super().dispatch, defer)
         finally:
             guard.restore_view()
 
     def initial(self, request: Request, *args: Any, **kwargs: Any) -> None:
-        super().initial(request, *args, **kwargs)
+        deferred = vars(self).pop(DEFERRED_GUARD, None)
+        try:
+            super().initial(request, *args, **kwargs)
+        finally:
+            if deferred is not None:
+                deferred.guard_if_needed(request)
         if not is_guarded(self) and (has_key(request, elsewhere=_may_have_key_elsewhere(self)) or _verifies(self)):
             require_guard(self, request)
+
+
+def _is_plain_read(view: IdempotencyMixin, request: HttpRequest, next_dispatch: Any, next_initial: Any) -> bool:
+    """Return ``True`` for a safe request without a body, whose handler is chosen right after the mixin's ``initial``.
+
+    A custom ``dispatch`` or ``initial`` could turn a GET into a POST where the mixin would not notice it in time.
+    """
+    return (
+        request.method in SAFE_METHODS
+        and not read_length(request)
+        and getattr(next_dispatch, "__func__", None) is APIView.dispatch
+        and getattr(next_initial, "__func__", None) is APIView.initial
+        and getattr(view.initial, "__func__", None) is IdempotencyMixin.initial
+    )
 
 
 def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
@@ -84,7 +105,7 @@ def _verifies(view: IdempotencyMixin) -> bool:
     return view.idempotency_policy is not None and view.idempotency_policy.verify is not None
 
 
-# --- validation when a view class is made ---
+# --- validation when a view class is defined ---
 
 
 def _validate_order(cls: type) -> None:

@@ -1,4 +1,4 @@
-"""Find the policy of a handler: that of its view, with the fields that a mark of ``@idempotent`` sets."""
+"""Find the policy of a handler: the view's policy, overridden by the fields that ``@idempotent`` sets."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from .hooks import Hooks
 
 @dataclass(frozen=True, eq=False)
 class Mark:
-    """What the decorator puts on a handler. Two marks are never equal, even if their policies are."""
+    """The attribute that ``@idempotent`` sets on a handler. Marks are compared by identity, not by policy."""
 
     policy: IdempotencyPolicy
 
     def override(self, base: IdempotencyPolicy | None) -> IdempotencyPolicy:
         """Return the policy of the view with the fields that the mark sets.
 
-        Unless the mark names methods, it covers every unsafe method. Only a view with a ``verify`` keeps its own.
+        Unless the mark names methods, it covers every unsafe method. A view with ``verify`` keeps its own methods.
         """
         base = base or _NO_POLICY
         overridden: IdempotencyPolicy | None = base.derived.get(self)
@@ -40,7 +40,7 @@ class Mark:
 
 _NO_POLICY = IdempotencyPolicy()
 _name_of: Callable[[Any], str] = lru_cache(maxsize=1024)(dotted_path)
-_IN_FORCE = "_idempotency_marks_in_force"
+_APPLIED = "_idempotency_marks_in_force"
 
 
 def mark_of(handler: Any) -> Mark | None:
@@ -85,15 +85,15 @@ def actions_of(view: object) -> dict[str, str]:
 def find_plan(
     view: Hooks, method: str, handler: Callable[..., Any] | None, request: Request, sent_as: str | None = None
 ) -> Plan | None:
-    """Return the plan for this request, or None if it is not protected. Note in the request which marks it obeys."""
+    """Return the plan for this request, or None if it is not protected. Store the applied marks on the request."""
     actions, sent_as = actions_of(view), sent_as or method
     cls: type = type(view)
     mark, marks = mark_of(handler), find_marks(cls, actions.get(method, method))
     if mark is not None and mark not in marks:
         marks = (mark, *marks)
     if marks:
-        setattr(request, _IN_FORCE, (*getattr(request, _IN_FORCE, ()), *marks))
-    # A middleware may have taken the method from a header, in small letters.
+        setattr(request, _APPLIED, (*getattr(request, _APPLIED, ()), *marks))
+    # A method override middleware may have set the method in lowercase.
     method = (request.method or "").upper()
     policy, declared = None, view.idempotency_policy
     if method not in SAFE_METHODS:
@@ -118,12 +118,12 @@ def _keep_verification(
     return replace(chosen or declared, verify=declared.verify, methods=declared.methods)
 
 
-def require_in_force(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:
-    """Check that the mixin obeys the mark, before the handler runs.
+def require_mark_applied(arguments: tuple[Any, ...], mark: Mark, name: str) -> None:
+    """Check, before the handler runs, that the mixin has applied its mark to this request.
 
-    :raises ImproperlyConfigured: it does not, so the handler would run unprotected.
+    :raises ImproperlyConfigured: it has not, so the handler would run unprotected.
     """
-    if any(isinstance(argument, Request) and mark in getattr(argument, _IN_FORCE, ()) for argument in arguments):
+    if any(isinstance(argument, Request) and mark in getattr(argument, _APPLIED, ()) for argument in arguments):
         return
     raise ImproperlyConfigured(
         f"@idempotent on {name} is not in force, so the handler was not run. The view class needs IdempotencyMixin "

@@ -69,7 +69,7 @@ class PreconditionMixin(_Base):
 
     def __init__(self, **kwargs: Any) -> None:
         super().__init__(**kwargs)
-        # Not as methods: a router would offer each of them, and a handler of the project would come before the check.
+        # Wrapped on the instance: a router would expose methods of the mixin, and overrides would run before the check.
         for name in _CHANGES.values() if isinstance(self, ViewSetMixin) else _CHANGES:
             if handler := getattr(self, name, None):
                 setattr(self, name, self._make_conditional(handler))
@@ -153,8 +153,8 @@ class PreconditionMixin(_Base):
         get_queryset = self.get_queryset
         alias = write_alias(self) if has_queryset(self) else None
         with _replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
-            # The queryset may lock, which needs a transaction. Not the next one: SQLite lets it wait for other writers
-            # only if it begins with a write.
+            # The queryset may use select_for_update(), which needs a transaction. It gets a separate one, because
+            # SQLite lets the transaction below wait for other writers only if it begins with a write.
             with transaction.atomic(using=alias):
                 instance = self.get_object()
             alias = alias or router.db_for_write(type(instance), instance=instance)
@@ -191,7 +191,7 @@ class PreconditionMixin(_Base):
     def _show_stored_version(self, response: Response, version: LockedVersion) -> None:
         """Correct the response if the row has another version than the handler knew, for example from a trigger."""
         instance = self._find_shown_instance(response)
-        if not version.is_of(instance):
+        if not version.is_same_row(instance):
             return
         setattr(instance, self.version_field, version.current)
         for name, field in getattr(find_serializer(response), "fields", {}).items():
@@ -199,7 +199,7 @@ class PreconditionMixin(_Base):
                 response.data[name] = version.current
 
     def _check_may_add(self) -> None:
-        """Who may change need not be allowed to add. ``get_permissions()`` may go by the method or by the action."""
+        """Check the permission to create, too. ``get_permissions()`` may depend on the method or on the action."""
         creating: Any = copy(self)
         creating.request, creating.action = with_method(self.request, "POST"), "create"
         creating.check_permissions(creating.request)

@@ -21,7 +21,7 @@ from ..internals.django.responses import post_render_callbacks
 logger = logging.getLogger("django_idempotency")
 
 DENIALS = (PermissionDenied, exceptions.PermissionDenied)
-"""Code after the handler denies a replay by these. Not by Http404: the first request may have deleted the row."""
+"""Raised after the handler, these block a replay. Http404 does not: the first request may have deleted the row."""
 
 
 class _Placeholder(LazyData, Response):
@@ -74,9 +74,9 @@ def _keep_json(filled: Any) -> HttpResponseBase:
 
 
 def call_post_render_callbacks(response: HttpResponseBase, replacement: HttpResponse) -> HttpResponseBase:
-    """Let the callbacks of a response see its replacement. ``decorator_from_middleware`` ends its work in one.
+    """Run the post-render callbacks on the replacement. ``decorator_from_middleware`` runs ``process_response`` in one.
 
-    Not by ``render()``, because a renderer may need data that only the handler returns.
+    This avoids ``render()``, because a renderer may need data that only the handler returns.
     """
     if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
         return response

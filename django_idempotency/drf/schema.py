@@ -26,7 +26,7 @@ else:
 
 def show_contract(cls: type[APIView]) -> None:
     """Let each instance of a view class have a schema that shows the contract."""
-    if isinstance(getattr_static(cls, "schema"), ViewInspector) and _may_be_of_spectacular(cls):
+    if isinstance(getattr_static(cls, "schema"), ViewInspector) and _may_use_spectacular(cls):
         cls.schema = _SchemaDescriptor(vars(cls).get("schema"))  # type: ignore[assignment]
 
 
@@ -35,7 +35,7 @@ def inherit_extension(subclass: type[APIView], original: Any, protect: Callable[
 
     :param original: a view of the replaced class.
     """
-    if not _may_be_of_spectacular(subclass) or "drf_spectacular.openapi" not in sys.modules:
+    if not _may_use_spectacular(subclass) or "drf_spectacular.openapi" not in sys.modules:
         return
     from drf_spectacular.extensions import OpenApiViewExtension
 
@@ -50,14 +50,14 @@ def inherit_extension(subclass: type[APIView], original: Any, protect: Callable[
     type("Extension", (OpenApiViewExtension,), {"target_class": subclass, "view_replacement": view_replacement})
 
 
-def _may_be_of_spectacular(cls: type[APIView]) -> bool:
+def _may_use_spectacular(cls: type[APIView]) -> bool:
     try:
-        return _is_of_spectacular(cls.schema)
+        return _is_spectacular_schema(cls.schema)
     except Exception:  # noqa: BLE001 - DEFAULT_SCHEMA_CLASS is wrong. Code that needs a schema still gets this error.
         return True
 
 
-def _is_of_spectacular(schema: object) -> bool:
+def _is_spectacular_schema(schema: object) -> bool:
     module = sys.modules.get("drf_spectacular.openapi")
     return module is not None and isinstance(schema, module.AutoSchema)
 
@@ -76,7 +76,7 @@ class _SchemaDescriptor:
     def __get__(self, view: Any, owner: type) -> Any:
         declared = _find_declared(owner)
         schema = declared.__get__(view, owner) if isinstance(declared, ViewInspector) else declared
-        if view is None or not _is_of_spectacular(schema) or isinstance(schema, _ContractSchema):
+        if view is None or not _is_spectacular_schema(schema) or isinstance(schema, _ContractSchema):
             return schema
         if "schema" not in vars(view):  # A schema remembers what it describes, so each view keeps one of its own.
             extended = vars(view)["schema"] = copy(schema)
@@ -101,7 +101,7 @@ def _find_declared(cls: type) -> Any:
 
 
 class _ContractSchema(_Base):
-    """Goes in front of the schema class of a protected view."""
+    """A mixin for the schema class of a protected view."""
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)

@@ -1,4 +1,4 @@
-"""Lock, read and raise the version of a row, in the database that the row is written to."""
+"""Lock, read and increment the version of a row, in the database that the row is written to."""
 
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
@@ -39,16 +39,16 @@ class LockedVersion:
         self.current = self.original
 
     def begin_change(self) -> None:
-        """Raise the version, so that the handler saves and shows the new one."""
+        """Increment the version, so that the handler saves and shows the new one."""
         if self._field.value_from_object(self._instance) != self.original:
             self._instance.refresh_from_db(using=self._alias)
-        if isinstance(self._field, IntegerField):  # The fields of django-concurrency raise it in save().
-            self._raise()
+        if isinstance(self._field, IntegerField):  # The fields of django-concurrency increment it in save().
+            self._increment()
         self.update_instance(self._instance)  # The handler may reach it without get_object(), as request.user.
 
     def update_instance(self, instance: Model) -> Model:
         """Give an instance the current version. Reload it only if it is stale, since saving it would undo a change."""
-        if self.is_of(instance) and isinstance(loaded := self._field.value_from_object(instance), int):
+        if self.is_same_row(instance) and isinstance(loaded := self._field.value_from_object(instance), int):
             if loaded < self.original:
                 instance.refresh_from_db(using=self._alias)
             elif loaded == self.original:
@@ -56,18 +56,18 @@ class LockedVersion:
         return instance
 
     def finish_change(self) -> None:
-        """Read what the model or a trigger has stored, and raise it if the handler has left or saved an old version."""
+        """Read the version that the model or a trigger has stored, and increment it if it is still an old one."""
         if (stored := self._stored.first()) is not None:
             self.current = stored
             if stored <= self.original:
-                self._raise()
+                self._increment()
             setattr(self._instance, self._field.attname, self.current)
 
-    def is_of(self, instance: object) -> bool:
+    def is_same_row(self, instance: object) -> bool:
         """Return ``True`` for an instance of the locked row, ``False`` otherwise."""
         model = self._field.model
         return isinstance(instance, model) and model._meta.pk.value_from_object(instance) == self._pk
 
-    def _raise(self) -> None:
+    def _increment(self) -> None:
         self._row.update(**{self._field.name: self.original + 1})
         self.current = self._stored.get()  # A trigger may have stored another number.

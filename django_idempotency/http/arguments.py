@@ -1,4 +1,4 @@
-"""Write what code in front of a view passes to it, such as a row, as a text that is the same for a retry."""
+"""Convert a view's arguments, such as a model instance from a URL converter, to text that is equal for a retry."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def as_text(value: Any) -> str:
     text, cls = str(value), value.__class__  # Not type(), which shows the proxy of a lazy object.
     if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
         return text
-    if is_dataclass(value):  # What looks like an address may be a text of the client.
+    if is_dataclass(value):  # What looks like a memory address may be a string that the client sent.
         return as_text([cls, *(getattr(value, each.name) for each in fields(value) if each.repr)])
     if name := _importable_name(value):
         return name
@@ -54,7 +54,7 @@ def as_text(value: Any) -> str:
 
 @as_text.register
 def _(row: Model) -> str:
-    # A URL converter may have looked it up. Its text can change, and another row can have the same.
+    # Not str(row), which can change and need not be unique.
     meta = row._meta  # noqa: SLF001 - documented
     if not row._state.adding or row.pk not in (None, ""):  # noqa: SLF001 - documented
         return f"{meta.label_lower}:{row.pk}"
@@ -69,14 +69,14 @@ def _is_computed(field: Any) -> bool:
 
 @as_text.register
 def _(rows: QuerySet) -> str:  # type: ignore[type-arg]
-    # Its text has the rows, which the view may change. The text of its conditions can have memory addresses.
+    # str(rows) shows the rows, which the view may change, and str() of its filters can contain memory addresses.
     return f"{rows.model._meta.label_lower}:{sql_of(rows)}"  # noqa: SLF001 - documented
 
 
 @as_text.register(BaseForm)
 @as_text.register(BaseFormSet)
 def _(form: object) -> str:
-    # A form keeps what it has validated or built. A view that then narrows its choices would do so in vain.
+    # Reading a form fills its caches, so a view that narrows its choices afterwards would have no effect.
     raise ImproperlyConfigured(
         f"The view gets the form {type(form).__qualname__}, which cannot be compared with that of a retry. Put the "
         "protection above the code that builds the form, or build it in the view."

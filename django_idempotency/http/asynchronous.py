@@ -27,7 +27,7 @@ def is_async(view: Any) -> bool:
 def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
     """Return ``False`` if the view will run without a claim and without verification, ``True`` otherwise.
 
-    It is simply awaited then, so that it ends if its client hangs up, and its tasks can outlive it.
+    Such a view is awaited directly, so that a disconnect cancels it and its tasks can outlive it.
     """
     if policy.verify is not None:
         return True

@@ -23,8 +23,8 @@ def transactions_of(
 ) -> RequestTransactions:
     """Return the transactions for a request to a protected view.
 
-    :param is_target: returns whether the view that Django has found for the URL leads to the protected one. Otherwise,
-        another view calls it, whose transaction undoes both.
+    :param is_target: returns whether the view that the URL resolved to is the protected one. If it is not, another view
+        is calling the protected one, and the transaction belongs to that view.
     """
     # Django opens the transaction on its first alias last, so that it commits first.
     aliases = [alias for alias, entry in connections.settings.items() if entry["ATOMIC_REQUESTS"]][::-1]
@@ -34,7 +34,7 @@ def transactions_of(
     callback = getattr(match, "func", None)
     open_blocks = {alias: find_blocks(connections[alias]) for alias in aliases if not has_opted_out(callback, alias)}
     found = {alias: blocks[0] if len(blocks) == 1 else None for alias, blocks in open_blocks.items() if blocks}
-    # A batch may make a request for each of its items.
+    # A batch view may build a request for each of its items. Only the first request can own the block.
     is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
     may_be_ours = found and is_own and find_current_claim() is None and callback
     are_ours = may_be_ours and is_target(find_wrapped(open_blocks, match))

@@ -58,7 +58,7 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     if policy.endpoint is None:
         validate_name(named)
     if isinstance(view, type) and issubclass(view, View):
-        _continue_with_super(view)
+        _ensure_own_dispatch(view)
         return method_decorator(lambda dispatch: _protect(dispatch, policy), name="dispatch")(view)
     guarded = _guard_async(view, named, policy) if is_async(view) else _guard(view, named, policy)
     protected: Any = update_wrapper(guarded, view)
@@ -71,11 +71,11 @@ def _protect(view: Any, policy: IdempotencyPolicy) -> Any:
     return protected
 
 
-def _continue_with_super(cls: Any) -> None:
-    """Give a class a ``dispatch`` of its own, unless it has one.
+def _ensure_own_dispatch(cls: Any) -> None:
+    """Define a ``dispatch`` that calls ``super()``, unless the class defines one itself.
 
-    method_decorator would call the inherited one directly. In a subclass, other bases come before that, and may check
-    access.
+    ``method_decorator`` would call the inherited method directly. That skips the mixins that a subclass inserts into
+    the MRO, which may check access.
     """
     if "dispatch" not in vars(cls):
 
@@ -88,7 +88,7 @@ def _continue_with_super(cls: Any) -> None:
 
 def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
     """:param named: the function or class that the endpoint is named after."""
-    # method_decorator wraps a method anew for each call, so the URL leads only to what is inside.
+    # method_decorator wraps a method again on each call, so the URL's view is compared with the unwrapped one.
     name, is_target = dotted_path(named), partial(leads_to, view=unwrap(named))
 
     def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
@@ -106,7 +106,7 @@ class _DjangoAdapter(FrameworkAdapter):
         try:
             response = view(self.request, *self.args, **self.kwargs)
         except Exception as error:
-            if self.is_refusal(error, of_handler=True) or not self.drop_late_refusal(error):
+            if self.is_refusal(error, from_handler=True) or not self.ignore_error_after_seal(error):
                 raise
             response = HttpResponse()
         return self.leave(response)

@@ -1,4 +1,4 @@
-"""The lifecycle of each request to a protected view, and the adapter by which a framework enters and leaves it."""
+"""The lifecycle of a request to a protected view, and the base class that connects a framework to it."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import IdempotencyMode
 from ..failpoints import hit_failpoint
 from ..signals import report
-from ..storage.errors import is_out_of_reach
-from .bodies import stop_keeping
+from ..storage.errors import is_connection_failure
+from .bodies import stop_buffering
 from .plan import Plan
 from .problems import problem_response
 from .reading import Reader, read
-from .recording import render_and_judge
+from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .special_cases import logins  # noqa: F401 - It listens for logins.
 from .special_cases.guests import delay_session_deletion, keep_former_name
@@ -42,7 +42,7 @@ from .special_cases.sessions import SessionKeeper
 
 logger = logging.getLogger("django_idempotency")
 
-_REFUSALS_OF_DJANGO = (BadRequest, Http404, PermissionDenied, SuspiciousOperation)
+_DJANGO_CLIENT_ERRORS = (BadRequest, Http404, PermissionDenied, SuspiciousOperation)
 
 Lifecycle = Generator[None, HttpResponseBase, HttpResponseBase]
 
@@ -52,7 +52,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     # Read.
     keyed = read(plan, adapter)
     if isinstance(keyed, RequestOutcome):
-        adapter.is_in_charge, adapter.unprotected = False, (keyed, plan.endpoint)
+        adapter.is_protecting, adapter.unprotected = False, (keyed, plan.endpoint)
         return (yield)
 
     # Claim.
@@ -69,44 +69,43 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
 
     # Record.
     claim.before_rendering()
-    response, result = render_and_judge(
+    response, result = render_and_classify(
         plan, adapter.request, response, adapter.exception, session=adapter.session, represent=adapter.represent
     )
 
     # Seal or release, and commit.
-    adapter.claim = None  # From here on, it rolls back by itself.
-    of_operation = claim.finish(result)
+    adapter.claim = None  # If finish() fails, it rolls back by itself.
+    operation_response = claim.finish(result)
     if adapter.session:
         adapter.session.after_commit(response.status_code)
-    return (
-        response
-        if of_operation is None
-        else adapter.put_result(response, build_response(of_operation, adapter.request))
-    )
+    if operation_response is None:
+        return response
+    return adapter.put_result(response, build_response(operation_response, adapter.request))
 
 
 class FrameworkAdapter(Reader):
     """Translates between a framework and :func:`run_once`, for one request.
 
     Inside ``serve``, the framework calls ``enter`` once it knows the caller, and ``leave`` once it has a response.
+    A *refusal* is an ``IdempotencyError`` that is sent instead of the view's response, such as a 409.
     """
 
-    is_in_charge = False
-    """Whether the request has a key or is refused. Otherwise, errors leave the view as without protection."""
+    is_protecting = False
+    """Whether the request has a key or is refused. If not, exceptions propagate as they would from any other view."""
     unprotected: tuple[RequestOutcome, str] | None = None
     """The outcome and the endpoint to report if the request runs without a claim."""
     scope_and_key: tuple[str, str] | None = None
     claim: Claim | None = None
     session: SessionKeeper | None = None
     exception: Exception | None = None
-    """What the handler raised, if an exception handler makes the response of it."""
+    """The exception that the handler raised, if the framework's exception handler turned it into a response."""
     represent: Callable[[HttpResponseBase], HttpResponse] | None = None
     """Returns what is recorded in place of a response that must not be rendered before the commit."""
     put_result = staticmethod(replace_result)
 
     _lifecycle: Lifecycle | None = None
     _nested_once_error: ref[Exception] | None = None
-    """The refusal of a function. The reference is weak, or it would keep the variables of the handler alive."""
+    """The refusal that a ``@once`` function raised in the handler. A strong reference would keep its locals alive."""
 
     def __init__(
         self, request: HttpRequest, args: tuple[Any, ...], kwargs: Mapping[str, Any], transactions: RequestTransactions
@@ -115,7 +114,7 @@ class FrameworkAdapter(Reader):
         self.args, self.kwargs, self.transactions = args, kwargs, transactions
 
     def serve(self, call: Callable[..., HttpResponseBase], *args: Any) -> HttpResponseBase:
-        """Return ``call(*args)``. If it fails, roll back, and return the refusal or leave the error to the project."""
+        """Return ``call(*args)``. If it raises, roll back, then return our error response or re-raise."""
         self._thread = threading.get_ident()
         try:
             try:
@@ -124,10 +123,10 @@ class FrameworkAdapter(Reader):
                 self.abandon(error)
                 raise
             finally:
-                self.exception = self._lifecycle = None  # They lead back here, and would keep the request alive.
-                if self.is_in_charge:  # Otherwise, only the view can have ended a block, and may have opened another.
-                    self.transactions.give_back()
-                stop_keeping(self.request)  # A middleware may log the beginning of what a stranger has sent.
+                self.exception = self._lifecycle = None  # Break reference cycles that would keep the request alive.
+                if self.is_protecting:  # Only then can we have ended the blocks of ATOMIC_REQUESTS.
+                    self.transactions.restore_request_atomics()
+                stop_buffering(self.request)  # A middleware that logs the first bytes must not buffer a whole upload.
         except IdempotencyError as error:
             if not self.is_refusal(error):
                 raise
@@ -138,7 +137,7 @@ class FrameworkAdapter(Reader):
 
         :raises IdempotencyError: the request is refused.
         """
-        self.is_in_charge, lifecycle = True, run_once(plan, self)
+        self.is_protecting, lifecycle = True, run_once(plan, self)
         try:
             next(lifecycle)
         except StopIteration as end:
@@ -147,9 +146,9 @@ class FrameworkAdapter(Reader):
             error.record_id = record_id(*self.scope_and_key) if self.scope_and_key else error.record_id
             raise
         finally:
-            stop_keeping(self.request)
-            if self.is_in_charge and self.claim is None:
-                _hide_fields(self.request)
+            stop_buffering(self.request)
+            if self.is_protecting and self.claim is None:
+                _hide_post_parameters(self.request)
             if self.session:
                 self.session.after_claim(will_run=self.claim is not None)
         if self.is_guest and self.claim is not None:
@@ -164,7 +163,7 @@ class FrameworkAdapter(Reader):
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
         self.scope_and_key = keyed.scope, keyed.key
-        if hasattr(self.request, "session"):  # No plan can know that: the authentication may have added it.
+        if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
             self.session = SessionKeeper(self.request)
 
     def leave(self, response: HttpResponseBase) -> HttpResponseBase:
@@ -186,82 +185,89 @@ class FrameworkAdapter(Reader):
 
     # The rest is for requests that fail.
 
-    def find_unclaimed(self) -> str | None:
-        """Return the endpoint if the request has a key, and the framework has not come as far as ``enter``."""
+    def find_unclaimed_endpoint(self) -> str | None:
+        """Return the endpoint if the request has a key but ``enter`` was never called, or None."""
         return None
 
     def refuse(self, error: IdempotencyError) -> HttpResponseBase:
         return problem_response(error)
 
-    def is_refusal(self, error: Exception, *, of_handler: bool = False) -> TypeGuard[IdempotencyError]:
-        """Return ``True`` if the client must get ``error`` as a problem, ``False`` if it is left to the project.
+    def is_refusal(self, error: Exception, *, from_handler: bool = False) -> TypeGuard[IdempotencyError]:
+        """Return ``True`` if ``error`` is sent to the client as a problem document, ``False`` if it propagates.
 
-        If a handler raises a refusal that no retry helps against, it is about the key of a function under ``once``. To
-        the client, it would say that something is wrong with the key of the request.
+        A permanent refusal that the handler raises, such as ``KeyReused``, is about the key of a ``@once`` function.
+        It propagates, because the client would conclude that something is wrong with its own key.
         """
-        if not (self.is_in_charge and isinstance(error, IdempotencyError)):
+        if not (self.is_protecting and isinstance(error, IdempotencyError)):
             return False
-        if of_handler and self.claim is not None and not is_failure(error):
+        if from_handler and self.claim is not None and not is_failure(error):
             self._nested_once_error = ref(error)
         return self._nested_once_error is None or error is not self._nested_once_error()
 
-    def drop_late_refusal(self, error: Exception) -> bool:
-        """Log ``error`` if Django would make a refusal of it, although an operation has sealed its response.
+    def ignore_error_after_seal(self, error: Exception) -> bool:
+        """Log and ignore an error such as ``Http404`` if the view raises it after its operation was sealed.
 
-        The client would take a payment for one that has failed.
+        Django would respond with a 4xx, and the client would believe that a successful payment had failed.
 
         :returns: whether the error is dropped. Pass any response to ``leave`` then, which sends the sealed one.
         """
         claim = self.claim
-        if not (isinstance(error, _REFUSALS_OF_DJANGO) and isinstance(claim, PhasedClaim) and claim.sealed):
+        if not (isinstance(error, _DJANGO_CLIENT_ERRORS) and isinstance(claim, PhasedClaim) and claim.sealed):
             return False
         logger.warning("%s is sealed, so the refusal of its view is not sent.", claim.row.id, exc_info=error)
         return True
 
     def abandon(self, error: BaseException) -> None:
-        """Roll back, because ``error`` leaves the view.
+        """Roll back, because ``error`` is propagating out of the view.
 
         :raises IdempotencyError: send this error instead.
         """
         claim, self.claim, self._lifecycle = self.claim, None, None
-        is_refused_by_view = claim is not None and isinstance(error, _REFUSALS_OF_DJANGO)
-        if claim is None and (left := find_current_claim()) and left.transactions is self.transactions:
-            claim = left  # A time limit has come right before its end.
+        is_refused_by_view = claim is not None and isinstance(error, _DJANGO_CLIENT_ERRORS)
+        if claim is None and (unfinished := find_current_claim()) and unfinished.transactions is self.transactions:
+            claim = unfinished  # A worker timeout struck just before finish(), so roll back here.
         try:
             if claim is not None:
                 claim.abandon(error)
             else:
                 self.transactions.roll_back()
-                self._take_charge_in_outage(error)
-        except IdempotencyError as better:
-            error, is_refused_by_view = better, False
+                self._handle_error_before_claim(error)
+        except IdempotencyError as replacement:
+            error, is_refused_by_view = replacement, False
             raise
         finally:
             if self.session:
                 self.session.keep_login(has_failed=not is_refused_by_view)
-            if self.is_in_charge and is_failure(error):
-                # We make a response of this error, so Django would commit. But the client repeats the request, and with
-                # it what comes in front of the view, such as a one-time code.
+            if self.is_protecting and is_failure(error):
+                # This error becomes a response, so ATOMIC_REQUESTS would commit. But the client will retry, so also
+                # undo what was written before the view, such as marking a one-time code as used.
                 self.transactions.undo_request()
-            if self.is_in_charge and hasattr(self.request, "session"):
+            if self.is_protecting and hasattr(self.request, "session"):
                 SessionKeeper(self.request).after_error(error)
             if unprotected := self.unprotected:
                 self.unprotected = None
                 report(*unprotected)
 
-    def _take_charge_in_outage(self, error: BaseException) -> None:
-        """:raises StoreUnavailable: the authentication has found the database down, and the request has a key."""
-        if isinstance(error, DatabaseFailure) and is_out_of_reach(error) and (endpoint := self.find_unclaimed()):
+    def _handle_error_before_claim(self, error: BaseException) -> None:
+        """Give a request with a key our error response even if it failed before the claim, as in authentication.
+
+        :raises StoreUnavailable: the database is down.
+        """
+        if (
+            isinstance(error, DatabaseFailure)
+            and is_connection_failure(error)
+            and (endpoint := self.find_unclaimed_endpoint())
+        ):
             report(RequestOutcome.UNAVAILABLE, endpoint)
-            self.is_in_charge = True
-            _hide_fields(self.request)
+            self.is_protecting = True
+            _hide_post_parameters(self.request)
             raise report_outage(error) from error
-        if is_failure(error) and self.find_unclaimed():  # The authentication may call a function under once.
-            self.is_in_charge = True
+        if is_failure(error) and self.find_unclaimed_endpoint():  # The authentication may call a function under once.
+            self.is_protecting = True
 
 
-def _hide_fields(request: Any) -> None:
-    """Django may mail a report of the request, and a view names its secret fields only when it runs."""
+def _hide_post_parameters(request: Any) -> None:
+    """Hide all POST data in error reports. The view has not run, so ``@sensitive_post_parameters`` may not have."""
     named = getattr(request, "sensitive_post_parameters", "__ALL__")
     # Do not replace a list by "__ALL__": in the variables of a traceback, Django 5.2 hides only named fields.
     every = SimpleLazyObject(lambda: [*named, *request.POST])

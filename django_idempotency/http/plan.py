@@ -1,4 +1,4 @@
-"""What depends only on the view, the method, the policy and the settings. It is decided once."""
+"""The decisions that depend only on the view, the method, the policy and the settings, and can be cached."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .responses import capture, replay
 class Plan:
     """How the requests to one endpoint are handled.
 
-    :param capture: returns what is recorded of a response, and ``replay`` makes a response of that again.
+    :param capture: converts a response to its recorded form. ``replay`` converts it back.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
     """
 
@@ -37,12 +37,12 @@ class Plan:
 def plan_for(
     policy: IdempotencyPolicy, view: str, method: str, action: str | None = None, sent_as: str | None = None
 ) -> Plan | None:
-    """Return the plan, or None if the policy leaves the method to the view. The policy keeps its plans.
+    """Return the plan, or None if the policy does not apply to the method. Plans are cached on the policy.
 
     :param view: the dotted path of the view.
-    :param sent_as: the method that names the endpoint, if the view has chosen another one than the client.
+    :param sent_as: the method that the client sent, if the view has changed it. It is part of the endpoint's name.
     """
-    # A middleware may have taken the method from a header, in small letters.
+    # A method override middleware may have set the method in lowercase.
     settings, method = current(), method.upper()
     case = settings, view, method, action, sent_as
     plan: Plan | None = policy.derived.get(case)
@@ -59,5 +59,5 @@ def plan_for(
             replay=replay,
         )
     elif resolved.verify is not None and (usual := plan_for(policy, view, min(resolved.methods), action)):
-        plan = replace(usual, refuses_method=True)  # It is not kept, because a client can invent any number of methods.
+        plan = replace(usual, refuses_method=True)  # Not cached, because a client can invent any number of methods.
     return plan

@@ -29,7 +29,7 @@ from ..keys import FORM_FIELD
 from ..scopes import GUEST_NAME, by_user, caller_of, is_authenticated
 from ..signals import report
 from ..storage.errors import error_class
-from .bodies import BROKEN_OFF, Bookmark, lend, read_body, refuse_partial_form
+from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .special_cases.deliveries import as_delivery
@@ -48,7 +48,7 @@ class Reader:
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
     is_guest = False
-    """Whether the scope has looked for the caller in the session."""
+    """Whether the scope identified the caller by their session, or tried to."""
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         return read_key(self.request, policy.key, self.view_request)
@@ -90,14 +90,17 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
 
 def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | None:
     request, view_request, policy = reader.request, reader.view_request, plan.policy
-    try:  # Each step can be code of the project, which may query the database or read the body.
+    try:  # Each step may call the project's code, which may query the database or read the body.
         if (key := reader.read_key(policy)) is None:
             if policy.key is not None:
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
-        principal = lend(request, view_request, reader.read_principal, policy)
+        principal = call_and_rewind(request, view_request, reader.read_principal, policy)
         if hasattr(getattr(request, "session", None), GUEST_NAME):
-            reader.is_guest, read_again = True, partial(lend, request, view_request, reader.read_principal, policy)
+            reader.is_guest, read_again = (
+                True,
+                partial(call_and_rewind, request, view_request, reader.read_principal, policy),
+            )
             principal = find_former_principal(request, plan, key, read_again) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
             return RequestOutcome.ANONYMOUS
@@ -142,7 +145,7 @@ def _observe(plan: Plan, reader: Reader) -> RequestOutcome:
     except MalformedKey:
         outcome = RequestOutcome.MALFORMED_KEY
     except (AttributeError, LookupError, TypeError, ValueError) as error:
-        # The "key" of the policy does not expect such a request. It is only observed, and must go through.
+        # The policy's "key" function failed. Under OBSERVE_ONLY, that must not fail the request.
         cause = error_class(error)  # Its message may quote the client.
         logger.error("The key of a request to %s could not be read: %s.", plan.endpoint, cause)  # noqa: TRY400
         outcome = RequestOutcome.MALFORMED_KEY

@@ -29,14 +29,20 @@ from .responses import discard
 from .special_cases.forms import find_form_errors
 from .special_cases.sessions import SessionKeeper
 
-_STATUS_OF = {Http404: 404, PermissionDenied: 403, ValidationError: 400, SuspiciousOperation: 400, BadRequest: 400}
+_EXCEPTION_STATUSES = {
+    Http404: 404,
+    PermissionDenied: 403,
+    ValidationError: 400,
+    SuspiciousOperation: 400,
+    BadRequest: 400,
+}
 """Django's own exceptions, which a project may render as it likes."""
 
 # The system checks import this module while Django starts, which is before any handler loads its middleware.
 watch_handlers()
 
 
-def render_and_judge(
+def render_and_classify(
     plan: Plan,
     request: HttpRequest,
     response: HttpResponseBase,
@@ -47,36 +53,36 @@ def render_and_judge(
 ) -> tuple[HttpResponseBase, HandlerResult]:
     """Return the response to send, and what the claim needs to seal it or to release the key."""
     context = _find_page_context(response) if getattr(response, "status_code", None) in (200, 422) else None
-    # Before the template, which validates the other forms.
+    # Look before rendering, because a template also validates the forms that the view has ignored.
     have_errors = [] if context is None else [*find_form_errors(request, context)]
     render = None if represent else getattr(response, "render", None)
     final: Any = response
-    of_view = None
+    view_statuses = None
     if callable(render) and template_hooks_of(request):
         # A middleware may send each error with status 200, so the status of the view decides about the key.
-        of_view = response.status_code, _judge(response, exception)
+        view_statuses = response.status_code, _effective_status(response, exception)
         final = _render_with_middleware(request, response)
     elif callable(render):
         final = render()
     if not isinstance(final, HttpResponseBase):
-        # Code further out may turn it into a success, as Django Ninja does, although nothing is committed.
+        # An outer decorator or framework might turn the value into a success, although nothing is committed.
         raise TypeError(
             f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}. If a "
             "decorator makes the response, put that below idempotent_view."
         )
     if hasattr(request, "LANGUAGE_CODE"):  # On a replay, LocaleMiddleware would name the language of the retry.
         final.setdefault("Content-Language", get_language() or request.LANGUAGE_CODE)
-    status, judged_as = of_view or (final.status_code, _judge(response, exception))
+    status, judged_as = view_statuses or (final.status_code, _effective_status(response, exception))
     is_success = status < 400
 
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
             session.save_with_effect()
         recorded = plan.capture(represent(final) if represent else final, plan.policy)
-        if of_view and recorded.body is not None:
+        if view_statuses and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
-        is_disguised = exception is not None and final.status_code < 400
-        return replace(recorded, headers=(*recorded.headers, RAISED)) if is_disguised else recorded
+        is_error_with_success_status = exception is not None and final.status_code < 400
+        return replace(recorded, headers=(*recorded.headers, RAISED)) if is_error_with_success_status else recorded
 
     # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
     # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
@@ -86,7 +92,7 @@ def render_and_judge(
 
 
 def _render_with_middleware(request: HttpRequest, response: Any) -> Any:
-    """Do what Django would do after the view, which is too late for the record. A template may need the middleware."""
+    """Run ``process_template_response`` and render. Django would do so after the commit, too late to record it."""
     for hook in template_hooks_of(request):
         response = awaited(hook(request, response))
         if response is None:
@@ -105,23 +111,23 @@ def _find_page_context(response: Any) -> Any:
     return getattr(response, "context_data", None)
 
 
-def _judge(response: HttpResponseBase, exception: BaseException | None) -> int | None:
-    """Return a status that says more than that of the response about whether another attempt can succeed, or None."""
+def _effective_status(response: HttpResponseBase, exception: BaseException | None) -> int | None:
+    """Return the status that the outcome rules should use instead of the response's, such as 503 for a deadlock."""
     if isinstance(exception, DatabaseFailure) and transient_cause(exception):
         return 503
     declared = None if exception is None else declared_status(exception)
     if response.has_header("Retry-After") and any(each in range(400, 500) for each in (response.status_code, declared)):
         return 503
-    if (declared or response.status_code) == 422 and _is_about_input(exception):
+    if (declared or response.status_code) == 422 and _is_validation_error(exception):
         return 400
     if exception is None or declared is not None:
         return None
-    known = next((status for cls, status in _STATUS_OF.items() if isinstance(exception, cls)), None)
+    known = next((status for cls, status in _EXCEPTION_STATUSES.items() if isinstance(exception, cls)), None)
     # Some projects send every error with status 200, and a code in the body.
     return 500 if known is None and response.status_code < 400 else known
 
 
-def _is_about_input(exception: BaseException | None) -> bool:
+def _is_validation_error(exception: BaseException | None) -> bool:
     """Return ``True`` for a ``ValidationError`` of any package, such as pydantic's, ``False`` otherwise."""
     names = (cls.__name__ for cls in type(exception).__mro__)
     return "ValidationError" in names or getattr(exception, "default_code", None) == "invalid"

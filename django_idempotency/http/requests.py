@@ -1,4 +1,4 @@
-"""What a request says: its key, its age, and the content that distinguishes it from other requests."""
+"""Read a request's key, its age, and the content that distinguishes it from other requests."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from ..internals.django.texts import path_without_language
 from ..keys import from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
 from .arguments import arguments_as_text, as_text
-from .bodies import lend, lend_request, read_body
+from .bodies import call_and_rewind, preserve_request, read_body
 
 FindKey: TypeAlias = Callable[[Any], object]
 
@@ -40,8 +40,8 @@ def read_key(request: HttpRequest, find: FindKey | None = None, view_request: An
     """Return the key in its stored form, or None if the request has none.
 
     :param find: the ``key`` of the policy.
-    :param view_request: the request that ``find`` gets, if the view gets another one than Django's.
-    :raises MalformedKey: the request has a value for the key, and it is none.
+    :param view_request: the request to pass to ``find``, if a framework wraps Django's.
+    :raises MalformedKey: the request has an invalid key.
     """
     view_request = request if view_request is None else view_request
     try:
@@ -49,10 +49,10 @@ def read_key(request: HttpRequest, find: FindKey | None = None, view_request: An
             found = _finder_of_header(current().HEADER).find(request)
             return None if found is None else refuse_placeholder(found)
         if current().OBSERVE_ONLY:
-            with lend_request(request, view_request):
+            with preserve_request(request, view_request):
                 found = find(view_request)
         else:
-            found = lend(request, view_request, find, view_request)
+            found = call_and_rewind(request, view_request, find, view_request)
         return None if found is None else check_sent_key(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
@@ -67,7 +67,7 @@ def place_of_key(find: FindKey | None) -> str:
 def has_key(request: HttpRequest, *, elsewhere: bool = False) -> bool:
     """Return ``True`` if the request has a key, well-formed or not, that will be honoured, ``False`` otherwise.
 
-    :param elsewhere: the key may be outside the header. Nothing looks there: an unsafe request counts as having one.
+    :param elsewhere: the key may be outside the header. Every unsafe request is then assumed to have one.
     """
     if current().OBSERVE_ONLY:
         return False
@@ -109,11 +109,11 @@ def read_content(
 ) -> Content:
     """Return what a retry must repeat.
 
-    What is skipped chooses a format or a version of the same response, so a retry may change it.
+    The skipped parts only select a format or a version of the same response, so a retry may change them.
 
     :param user: the name of the user if it is known already, or a function that finds it.
     :param args: the positional arguments of the view, and ``kwargs`` the others.
-    :param view_request: the request of another framework around ``request``, if ``user`` asks that one.
+    :param view_request: the framework's wrapper around ``request``, if ``user`` reads from it.
     :param skip_arguments: the names of arguments of the view to skip.
     :param skip_parameters: the names of parameters in the query string to skip.
     :param suffix: the format to skip in the path, such as ``.json``.
@@ -123,7 +123,7 @@ def read_content(
     body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
     # A lazy authentication may parse the body only now.
-    principal = user if isinstance(user, str) else lend(request, view_request, user) or ""
+    principal = user if isinstance(user, str) else call_and_rewind(request, view_request, user) or ""
     return Content(
         method=method,
         body=body,
@@ -171,8 +171,8 @@ def _read_url(
 ) -> dict[str, str]:
     """Return the arguments of the view, and the path.
 
-    The path has what a URL pattern, a middleware or a decorator keeps from the view. The arguments have what a
-    decorator may have put there instead, such as the number of an account for "me".
+    Both are needed. The path has the parts that are not passed to the view. The arguments have the values that a
+    decorator has resolved, such as the account number for "me".
     """
     positional = {str(position): value for position, value in enumerate(args)}
     found = arguments_as_text({**positional, **kwargs}, skip_arguments) if args or kwargs else {}
@@ -181,7 +181,7 @@ def _read_url(
         # Each site of django.contrib.sites may have servers of its own, and share the database with the others.
         found["the site"] = str(site)
     if schema := schema_of_tenant():
-        # In the schema of each tenant, somebody else has the id 1.
+        # The same user id means a different person in each tenant's schema.
         found["the schema"] = schema
     if router.routers and apps.is_installed("django.contrib.auth"):
         # The same holds if each tenant has a database. Only reads may go to one of several replicas.
@@ -192,8 +192,8 @@ def _read_url(
 
 
 _SKIPPED = "\0"
-"""Stands in the place of a part that is skipped. If nothing did, ``/shop12/v1/`` and ``/shop21/v1/`` would be the same
-path without the first 1."""
+"""Replaces a skipped part of the path. If the version 1 were simply removed at its first occurrence, ``/shop12/v1/``
+and ``/shop21/v1/`` would be equal."""
 
 
 def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str:

@@ -44,11 +44,11 @@ _RESULT_HEADERS = ("Location", "Content-Location", "ETag", "Last-Modified", "Lin
 """These describe the result of an operation. If the view sets them, they are not recorded, so they are not sent."""
 
 _REFUSAL_HEADERS = ("Retry-After", "WWW-Authenticate")
-"""These ask the client to try again. They go with a refusal that the result of an operation replaces."""
+"""These ask the client to try again, so they are removed when an operation's result replaces an error response."""
 
 _CLASS = ":class"
 _CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, HttpResponsePermanentRedirect)}
-"""A middleware may change each response of such a class. So a record notes the class, and its replay has it too."""
+"""A middleware may test for these classes, so the class is recorded and the replay is an instance of it too."""
 
 _EXCEPTION = (":exception", "true")
 """This notes ``response.exception``, by which a middleware tells an error with status 200 from a success."""
@@ -56,7 +56,7 @@ _EXCEPTION = (":exception", "true")
 _ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
 PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
-"""These describe the packed bytes. A client that checks a digest would reject the unpacked ones."""
+"""These describe the compressed bytes. A client that checks a digest would reject the decompressed ones."""
 
 _LARGEST_UNPACKED = 1024 * 1024
 """A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
@@ -112,7 +112,7 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
 
 
 def _make(cls: type[HttpResponse], body: bytes, status: int) -> HttpResponse:
-    """Return a response of this class. Its own constructor would make the body of data, or of a URL."""
+    """Return an instance of ``cls`` with this body. Bypass its constructor, which expects data or a URL."""
     response = cls.__new__(cls)
     HttpResponse.__init__(response, body, status=status)
     return response
@@ -146,7 +146,7 @@ def _decompress(response: HttpResponse) -> None:
 def discard(response: HttpResponseBase) -> None:
     """Close the streams and files of a response that is not sent. ``close()`` would also end the request."""
     closers = closers_of(response)
-    while closers:  # They would keep what they close, such as a file that reads from a generator.
+    while closers:  # Remove each one, so that what it refers to, such as a generator, can be freed.
         try:
             closers.pop(0)()
         except Exception as error:
@@ -209,7 +209,7 @@ def _update_data(response: Any) -> HttpResponse:
 
 
 class LazyData:
-    """Gives a response the ``data`` of its JSON, and parses that only if somebody asks."""
+    """Gives a response a ``data`` attribute that parses its JSON body on first access."""
 
     unparsed: bytes
 
@@ -229,7 +229,7 @@ def set_data(response: Any, source: HttpResponse) -> None:
     body = source.content
     if body and not _IS_JSON.match(source.get("Content-Type", "")):
         raise ValueError("not JSON")
-    # With another beginning, it may be packed or have a prefix. The caller must know that now.
+    # Any other body may be compressed or have a prefix. Parse it now, because the caller needs the ValueError.
     if isinstance(response, LazyData) and body.startswith((b"{", b"[")):
         response.unparsed = body
         vars(response).pop("data", None)

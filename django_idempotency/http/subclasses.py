@@ -1,4 +1,4 @@
-"""Replace the result of ``as_view()`` by that of a protected subclass, without losing anything of it."""
+"""Rebuild the result of ``as_view()`` from a protected subclass, keeping its arguments and attributes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def build_subclass(cls: type, *mixins: type, **attributes: Any) -> type[Any]:
 
 
 def find_argument_taker(cls: type, framework: Collection[type]) -> str | None:
-    """Name code of the project that may have taken arguments when the class or its view was made.
+    """Describe a hook of ``cls``, such as a custom ``as_view()``, that may have consumed arguments, or return None.
 
     A new view would silently lose these arguments, such as a required role.
     """
@@ -39,7 +39,7 @@ def is_decorated(view: Any, cls: type) -> bool:
 def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
     """Return a view of ``subclass`` with the arguments and attributes of ``view``, which is one of ``cls``."""
     plain, rebuilt = _repeat_as_view(view, cls), _repeat_as_view(view, subclass)
-    # Only what the subclass changes. A decorator of the project may have changed other marks, such as login_required.
+    # Only what the subclass changes. A decorator may have changed other attributes, such as login_required.
     own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
     update_wrapper(rebuilt, view)
     vars(rebuilt).update(own)

@@ -91,7 +91,7 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
 
 
 _validated: WeakKeyDictionary[type, set[tuple[object, ...]]] = WeakKeyDictionary()
-"""For each view class, its methods with their decorators that have passed."""
+"""Caches, for each view class, the decorated methods that have passed validation."""
 
 
 def _validate_layers(view: Any, methods: Collection[str]) -> None:
@@ -190,9 +190,9 @@ def find_access_decorator(*handlers: Any) -> str | None:
 
 def _find_module(layer: Any) -> str | None:
     if decorators := decorators_in(layer):
-        # Each call of the method is decorated anew, so the decorators have not made a layer yet. Many call another one,
-        # as staff_member_required calls user_passes_test.
-        # A new function for each, because a decorator may mark it, and refuse one that is marked, as drf-yasg does.
+        # method_decorator applies its decorators only when the method is called, so apply them to a dummy to see what
+        # they do: staff_member_required, for example, calls user_passes_test. Each gets a new dummy, because some,
+        # such as those of drf-yasg, refuse a function that they have decorated before.
         return find_access_decorator(*(decorate(lambda *_, **__: None) for decorate in decorators))
     module = defining_module(layer)  # decorator_from_middleware keeps a middleware.
     is_opposite = getattr(layer, "__name__", "") == "login_not_required"
@@ -206,13 +206,13 @@ def _find_base(classes: tuple[type, ...]) -> str | None:
 
 
 _named_views: dict[str, Any] = {}
-"""The first view of each name that others can have too. It stays here, because its records outlive it."""
+"""The first view seen under each ambiguous name, such as a lambda's. Never removed, because its records outlive it."""
 
 
 def validate_name(view: Any) -> None:
     """Check that no other view has the same name. A system check finds two classes of one name.
 
-    :raises TypeError: another view has. One key would get the same response from both.
+    :raises TypeError: the name is taken. One key would get the same response from both views.
     """
     name = dotted_path(view)
     if isinstance(view, type) or is_dummy(view):  # After a dummy, the real view comes with each request.

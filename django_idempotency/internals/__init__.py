@@ -1,1 +1,1 @@
-"""Every use of an undocumented name of another package, with its reason. One module, or folder, for each package."""
+"""Uses of other packages' undocumented names, each with its reason. One module, or folder, for each package."""

@@ -25,7 +25,7 @@ from ..http.openapi import PROBLEM, with_contract
 from ..http.validation import find_access_decorator, validate_name
 from ..internals import ninja as internals
 from ..internals.ninja import operations_in
-from .guard import Guard, is_in_force
+from .guard import Guard, is_policy_applied
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
@@ -60,7 +60,7 @@ def _protect(function: Any, policy: IdempotencyPolicy) -> Any:
 
     @wraps(function)
     def call(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
-        if not is_in_force(request, policy):
+        if not is_policy_applied(request, policy):
             raise ImproperlyConfigured(
                 f"@idempotent on {name} is not in force, so the function was not run. Put it below @api.post(...) of "
                 "Django Ninja. Decorators between them must keep attributes (functools.wraps). Other code cannot call "

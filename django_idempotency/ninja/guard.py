@@ -27,14 +27,14 @@ from ..http.plan import plan_for
 from ..http.requests import has_key, read_content
 from ..internals.ninja import checks_of, copy_with_checks, handle_errors_by
 from ..scopes import GENERIC, by_credential, by_user, by_user_or_session, has_doubtful_user
-from ..storage.errors import is_out_of_reach
+from ..storage.errors import is_connection_failure
 
-_IN_FORCE = "_idempotency_in_force"
+_APPLIED = "_idempotency_in_force"
 
 
-def is_in_force(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
+def is_policy_applied(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
     """Return ``True`` if a guard has applied this very policy to the request, ``False`` otherwise."""
-    return getattr(request, _IN_FORCE, None) is policy
+    return getattr(request, _APPLIED, None) is policy
 
 
 class Guard(FrameworkAdapter):
@@ -56,7 +56,7 @@ class Guard(FrameworkAdapter):
         self._name = name
         self._policy = policy
         self._user_before = getattr(request, "user", None)
-        """That of the session, before the authentication, which may find another one."""
+        """The session's user, which Ninja's authentication may replace."""
 
     def run(self, operation: Operation) -> HttpResponseBase:
         """Run the operation, and return the response to send."""
@@ -79,9 +79,9 @@ class Guard(FrameworkAdapter):
         response: HttpResponseBase = await type(counted).run(counted, self.request, **self.kwargs)
         return response
 
-    def find_unclaimed(self) -> str | None:
+    def find_unclaimed_endpoint(self) -> str | None:
         request, policy = self.request, self._policy
-        if is_in_force(request, policy) or not has_key(request, elsewhere=policy.key is not None):
+        if is_policy_applied(request, policy) or not has_key(request, elsewhere=policy.key is not None):
             return None
         plan = plan_for(policy, self._name, request.method or "")
         return plan.endpoint if plan else None
@@ -103,7 +103,7 @@ class Guard(FrameworkAdapter):
             try:
                 return on_exception(request, error)
             except Exception as unhandled:
-                if not self.drop_late_refusal(unhandled):
+                if not self.ignore_error_after_seal(unhandled):
                     raise
                 return HttpResponse()
 
@@ -122,7 +122,7 @@ class Guard(FrameworkAdapter):
 
     def _claim(self, operation: Operation) -> HttpResponse | None:
         """Return the recorded response, or None if the function must run."""
-        setattr(self.request, _IN_FORCE, self._policy)
+        setattr(self.request, _APPLIED, self._policy)
         plan = plan_for(self._policy, self._name, self.request.method or "")
         try:
             return self.enter(plan) if plan else None
@@ -133,10 +133,10 @@ class Guard(FrameworkAdapter):
 
     def _note(self, error: Exception) -> None:
         """Keep the error, which decides whether the response that is made of it will be recorded."""
-        if self.is_refusal(error, of_handler=True):
-            raise error  # An operation raised it. An exception handler of the project could only make it less exact.
-        if is_out_of_reach(error) and self.find_unclaimed():
-            raise error  # It becomes a 503. An exception handler of the project may make 500 of any error.
+        if self.is_refusal(error, from_handler=True):
+            raise error  # The project's exception handler could lose its status and details.
+        if is_connection_failure(error) and self.find_unclaimed_endpoint():
+            raise error  # serve() sends a 503. The project's exception handler might turn it into a 500.
         self.exception = error
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:

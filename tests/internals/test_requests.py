@@ -47,7 +47,7 @@ def test_asking_for_the_credential_replaces_a_user_that_a_view_has_set(wanted, p
 @pytest.mark.parametrize("size", [10, 100_000])
 def test_a_body_of_any_size_can_be_read_again(size):
     request = post(b"a" * size)
-    assert streams.lend(request, request, request.read) == b"a" * size
+    assert streams.call_and_rewind(request, request, request.read) == b"a" * size
     assert streams.peek(request, lambda file: file.read()) == b"a" * size
     assert request.body == b"a" * size
 
@@ -56,7 +56,7 @@ def test_a_body_that_is_no_longer_kept_is_read_only_as_far_as_asked():
     sent = io.BytesIO(b"a\nb\n")
     request = post(**{"wsgi.input": sent})
     streams.keep_readable(request)
-    streams.stop_keeping(request)
+    streams.stop_buffering(request)
     assert (request.read(1), sent.tell()) == (b"a", 1)
 
 
@@ -65,7 +65,7 @@ def test_a_bookmark_leads_back_to_the_second_line():
     streams.keep_readable(request)
     request.readline()
     bookmark = streams.Bookmark(request, request)
-    streams.lend(request, request, request.read)
+    streams.call_and_rewind(request, request, request.read)
     bookmark.restore()
     with pytest.raises(RawPostDataException):
         assert request.body

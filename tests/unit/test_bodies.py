@@ -27,7 +27,7 @@ from rest_framework.request import Request
 from django_idempotency import FingerprintRules
 from django_idempotency.core.errors import MalformedBody
 from django_idempotency.core.fingerprint import Content, EmptyBody, JsonBody, MultipartBody, OpaqueBody, fingerprint
-from django_idempotency.http.bodies import keep_readable, lend, lend_request, read_body
+from django_idempotency.http.bodies import call_and_rewind, keep_readable, preserve_request, read_body
 from django_idempotency.internals.django import streams
 from tests.support.multipart import multipart
 
@@ -69,7 +69,7 @@ def class_of_only(file):
 
 
 @pytest.mark.wide
-def test_so_is_one_that_breaks_off(monkeypatch, settings):
+def test_the_file_of_a_large_body_that_breaks_off_is_closed(monkeypatch, settings):
     file, request = io.BytesIO(), post(b"0123456789", "application/octet-stream")
     request._stream = LimitedStream(io.BytesIO(b"01234"), 10)
     settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1
@@ -81,7 +81,7 @@ def test_so_is_one_that_breaks_off(monkeypatch, settings):
 
 @pytest.mark.wide
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a device that is always full")
-def test_so_is_one_that_fills_the_disk(monkeypatch, settings):
+def test_the_file_of_a_large_body_that_fills_the_disk_is_closed(monkeypatch, settings):
     file = Path("/dev/full").open("wb")  # noqa: SIM115 - The package must close it.
     settings.FILE_UPLOAD_MAX_MEMORY_SIZE = 1
     monkeypatch.setattr(streams, "_LargeBody", class_of_only(file))
@@ -322,7 +322,7 @@ def test_a_scope_gets_the_body_that_a_copy_of_the_request_has_read():
     request = post(b"[1, 2]")
     keep_readable(request)
     copy.copy(request).read()
-    assert lend(request, request, request.read) == b"[1, 2]"
+    assert call_and_rewind(request, request, request.read) == b"[1, 2]"
 
 
 def test_a_copy_of_the_request_may_read_the_body_first():
@@ -489,7 +489,7 @@ def test_a_form_that_was_parsed_does_not_look_unread():
     keep_readable(request)
     assert request.FILES
     with pytest.raises(RawPostDataException):
-        lend(request, request, lambda: request.body)
+        call_and_rewind(request, request, lambda: request.body)
     read_body(request)
     with pytest.raises(RawPostDataException):
         assert request.body
@@ -511,7 +511,7 @@ def test_an_empty_stand_in_for_a_file_is_not_compared():
 
 
 def test_the_report_of_a_key_that_could_not_be_observed_shows_no_header():
-    with pytest.raises(ValueError, match=r"^$") as raised, lend_request(post(HTTP_AUTHORIZATION="a secret"), None):
+    with pytest.raises(ValueError, match=r"^$") as raised, preserve_request(post(HTTP_AUTHORIZATION="a secret"), None):
         raise LookupError
     assert "a secret" not in repr([entry.locals for entry in raised.traceback[1:]])
 

@@ -28,9 +28,8 @@ CONTENT_HEADERS = (
     "HTTP_UPLOAD_OFFSET",
     "HTTP_X_UP_VALIDATE",
 )
-"""These headers say what the bytes are, such as a part of a file, or which file will follow (tus.io). Or they belong to
-the bytes, such as what somebody has clicked or entered (htmx.org), or that a form is only validated (unpoly.com). With
-other values the body is another one."""
+"""These headers are compared as part of the body. They describe it, as a range or a tus.io upload does, or carry input
+themselves, such as what the user clicked (htmx.org) or that a form is only being validated (unpoly.com)."""
 
 
 def read_media_type(request: HttpRequest) -> MediaType:

@@ -22,11 +22,11 @@ from .media_types import CONTENT_HEADERS, read_media_type
 
 
 def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
-    """Return the body for the fingerprint. The view can read it as if nobody had.
+    """Return the body for the fingerprint, without consuming it.
 
     :param needs_fields: parse a large body too, up to Django's limit.
     :raises MalformedBody: a part is missing, so different requests could look the same. Or it is nested too deep.
-    :raises ImproperlyConfigured: something in front of the view has consumed the stream.
+    :raises ImproperlyConfigured: a middleware or a decorator has consumed the stream.
     """
     try:
         body = peek(request, lambda file: _read_file(request, file, needs_fields=needs_fields))

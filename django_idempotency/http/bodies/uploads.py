@@ -42,7 +42,7 @@ def read_multipart(request: HttpRequest, file: Any, size: int, media_type: Media
     """Return the form in a file. None if no part can be read, so that the bytes are compared."""
     body = _parse_multipart(request, file, size, media_type) if size else None
     if body is None and has_form(request):
-        # Code in front has replaced the bytes, or has added fields. The view may read either, so both are compared.
+        # A middleware has replaced the bytes, or has added fields. The view may read either, so both are compared.
         form = read_parsed_form(request)
         return replace(form, media_type=(*form.media_type, ("Content-Digest", digest_stream(file))))
     return body
@@ -54,7 +54,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
     try:
         # Latin-1 keeps each byte, so different forms cannot look the same.
         fields, _ = VerbatimParser(request.META, limited, [hashing], "latin-1").parse()
-    except (*FORM_ERRORS, TypeError):  # Python raises that for a parameter in parts that do not fit together.
+    except (*FORM_ERRORS, TypeError):  # TypeError comes from a header parameter with inconsistent continuations.
         return None
     if not fields and not hashing.files and not _is_only_boundary(request, stream, size):
         return None
@@ -62,7 +62,7 @@ def _parse_multipart(request: HttpRequest, stream: Any, size: int, media_type: M
 
 
 class _LimitedParts:
-    """Ends a form that has more parts than Django takes. Django does not count those without a name."""
+    """Stops parsing a form with more parts than Django allows. Django itself does not count unnamed parts."""
 
     def __init__(self, request: HttpRequest, stream: Any) -> None:
         self._stream = stream
@@ -109,7 +109,7 @@ def read_parsed_form(request: HttpRequest) -> MultipartBody:
             "The request body was consumed before it could be compared. Look for a middleware or a decorator that "
             "calls request.read(), and let it use request.body instead."
         )
-    # request.POST is in no variable, because the report of an error would show it with its passwords.
+    # Keep request.POST out of local variables, where an error report would show its passwords.
     files, length = request.FILES, read_length(request)
     # Django silently drops parts that it cannot read. If the stream was consumed before, it drops all of them.
     if not request.POST and not files and not (length is not None and _is_empty_form(request, length)):
@@ -123,7 +123,7 @@ def read_parsed_form(request: HttpRequest) -> MultipartBody:
 
 
 def _write_field(value: Any) -> str:
-    """Return the text of a field. Code in front of the view may have put an object there, such as the tenant."""
+    """Return a field as text. A middleware may have put an object there, such as the tenant."""
     return str(value) if isinstance(value, str) else json.dumps(value, default=_identify)
 
 

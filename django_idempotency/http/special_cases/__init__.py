@@ -1,1 +1,1 @@
-"""What only some requests need: sessions, pages with forms, and webhooks. Others never come here."""
+"""Code for requests that involve sessions, pages with forms, or webhooks."""

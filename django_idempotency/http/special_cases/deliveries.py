@@ -1,4 +1,4 @@
-"""Read the delivery of a webhook, whose key alone says which event it is."""
+"""Read a webhook delivery. Its key alone identifies the event, so the payload is not compared."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ...core.policy import ResolvedPolicy
 from ...core.scope import build_scope, endpoint_of
 from ...models import IdempotencyKey
 from ...webhooks import WebhookScope
-from ..bodies import lend
+from ..bodies import call_and_rewind
 
 
 def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:
@@ -25,7 +25,7 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
     if not (isinstance(policy.scope, WebhookScope) and policy.scope.hook):
         return keyed
     # Up to format 2, all hooks of a provider shared a scope.
-    provider = lend(request, keyed.origin, policy.scope.read_provider, keyed.origin)
+    provider = call_and_rewind(request, keyed.origin, policy.scope.read_provider, keyed.origin)
     shared = build_scope(provider, endpoint_of(keyed.scope))
     if shared == keyed.scope:
         return keyed

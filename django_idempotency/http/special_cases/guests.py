@@ -1,4 +1,4 @@
-"""Recognise the retry of a guest whose session has got another key, or has ended, since the first attempt."""
+"""Recognise a guest's retry even if their session was cycled or flushed since the first attempt."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FORMER_NAME = "_idempotency_former_name"
 
 
 def delay_session_deletion(request: HttpRequest, claim: Claim) -> None:
-    """Keep a session that the view flushes or cycles in its storage until the claim has ended.
+    """If the view flushes or cycles the session, delete the old one only after the claim has ended.
 
     Before the commit, a duplicate would find neither the session nor the record, and would pass for a new visitor.
     """
@@ -58,7 +58,7 @@ def find_former_principal(
 ) -> str | None:
     """Return the principal that the guest had before, if ``key`` has a record under it, or None.
 
-    Only a valid session makes a record, so a cookie that is made up finds none.
+    Records are only created for valid sessions, so a forged cookie matches none.
     """
     session, cookie = request.session, request.COOKIES.get(settings.SESSION_COOKIE_NAME)
     name = getattr(session, GUEST_NAME)

@@ -22,7 +22,7 @@ def _notice_login(**_: Any) -> None:
     while claim is not None:  # The view may have called a function under once.
         endpoint = endpoint_of(claim.row.scope)
         if endpoint.rpartition(":")[2] in UNSAFE_METHODS:
-            claim.after_end.append(partial(_warn, endpoint))  # Now, a log handler could break the transaction.
+            claim.after_end.append(partial(_warn, endpoint))  # Deferred: a log handler could break the transaction.
         claim = claim.outer
 
 

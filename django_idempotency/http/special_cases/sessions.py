@@ -1,5 +1,4 @@
-"""Keep what the view has written to the session, if its writes are rolled back, its client hangs up, or a duplicate
-comes."""
+"""Keep ``request.session`` correct after a rollback, a client's disconnect, or a duplicate request."""
 
 from __future__ import annotations
 
@@ -31,12 +30,12 @@ from ...storage.mariadb import give_way_to_backups
 
 
 class SessionKeeper:
-    """Looks after the session of a request to a protected view."""
+    """Decides when the session of a protected request is saved, and when it must not be."""
 
     def __init__(self, request: HttpRequest) -> None:
         self._request = request
-        self._first: Any = None
-        self._first_key: str | None = None
+        self._original: Any = None
+        self._original_key: str | None = None
 
     @property
     def _session(self) -> Any:
@@ -44,22 +43,22 @@ class SessionKeeper:
         return getattr(self._request, "session", None)
 
     def after_claim(self, *, will_run: bool) -> None:
-        if will_run:  # If this very session has another key later, the handler has changed it.
-            self._first, self._first_key = self._session, getattr(self._session, "session_key", None)
+        if will_run:  # Remember the session key, to notice later whether the handler has changed it.
+            self._original, self._original_key = self._session, getattr(self._session, "session_key", None)
         else:
-            self._leave()
-            self._leave_if_undone()  # If a partition is missing, a new session has been rolled back.
+            self._skip_saving()
+            self._skip_saving_if_rolled_back()  # A missing partition causes a rollback, even of a new session.
 
     def after_commit(self, status: int) -> None:
         self.keep_login(has_failed=status >= 500)
         if status < 500:
-            self._save_before_hang_up()
+            self._save_before_disconnect()
 
     def after_error(self, error: BaseException) -> None:
         if is_failure(error):
-            self._leave_if_undone()
+            self._skip_saving_if_rolled_back()
         if isinstance(error, LeaseLost | InProgress | Held):
-            self._leave()  # The retry needs it as it was, such as with its cart.
+            self._skip_saving()  # The retry needs it as it was, such as with its cart.
         is_outage = isinstance(error, OutcomeUnknown | StoreUnavailable | TransactionConflict)
         if is_outage and isinstance(self._session, SessionBase) and not self._session.modified:
             prevent_saving(self._session)  # SessionMiddleware might fail to read it, and send 500.
@@ -73,43 +72,43 @@ class SessionKeeper:
         :param has_failed: the response is a server error. It has no new cookie, so the retry of a login needs the old
             session.
         """
-        session, self._first = self._first, None
-        if _may_have_row(session) and session.session_key != self._first_key:
-            # If the database is down, the middleware finds out. CreateError: a replica did not have the row yet.
+        session, self._original = self._original, None
+        if _may_have_row(session) and session.session_key != self._original_key:
+            # SessionMiddleware reports an outage itself. CreateError means that a replica did not have the row yet.
             with suppress(DatabaseFailure, CreateError):
-                if self._first_key is not None and not (has_failed and SESSION_KEY in session):
-                    session.delete(self._first_key)
+                if self._original_key is not None and not (has_failed and SESSION_KEY in session):
+                    session.delete(self._original_key)
                 if isinstance(session, SessionStore) and _has_lost_row(session):
                     session.save(must_create=True)
 
     def save_with_effect(self) -> None:
-        """Save what the view has changed in a session in the database, in the transaction of the seal.
+        """Save the view's changes to a database-backed session, in the same transaction as the seal.
 
         SessionMiddleware does it again, but only after the hooks of ``on_commit``. The browser of somebody who has
         clicked twice gets the recorded response before that, and the next page would show the cart as it was.
         """
         session = self._session
-        # A subclass may write to a cache too, where a rollback undoes nothing. Nor does it in a database of its own.
+        # A rollback could not undo the save if a subclass also writes to a cache, or sessions use another database.
         is_due = type(session) is SessionStore and _may_be_changed(session) and session.session_key
         if is_due and connections[alias := router.db_for_write(session.model)].in_atomic_block:
             _save_unless_locked(session, alias)
 
-    def _save_before_hang_up(self) -> None:
+    def _save_before_disconnect(self) -> None:
         """Save what the view has changed in the session, such as an empty cart. SessionMiddleware does it again.
 
         Under ASGI, Django stops the middleware of a request whose client hangs up, as a browser does at the second
         click. The second request gets the recorded response, so no view would change the session any more.
         """
         session = self._session
-        may_hang_up = isinstance(self._request, ASGIRequest)
+        may_disconnect = isinstance(self._request, ASGIRequest)
         # Not a new session, which has no key yet: after a hang-up, nobody would get its cookie.
-        if may_hang_up and isinstance(session, SessionBase) and _may_be_changed(session) and session.session_key:
-            with suppress(Exception):  # The middleware finds out too, and reports it.
+        if may_disconnect and isinstance(session, SessionBase) and _may_be_changed(session) and session.session_key:
+            with suppress(Exception):  # SessionMiddleware will hit the same error, and report it.
                 if isinstance(session, cache.SessionStore):
                     allow_expiry(session)
                 session.save()
 
-    def _leave(self) -> None:
+    def _skip_saving(self) -> None:
         """Do not save the session as this request has read it.
 
         A duplicate has read the session before it waited for the first request, whose changes would be undone. Changes
@@ -121,13 +120,13 @@ class SessionKeeper:
             read_anew(session)
             prevent_saving(session)
 
-    def _leave_if_undone(self) -> None:
-        """Do not save a session that began in front of the view, and was rolled back with the whole request.
+    def _skip_saving_if_rolled_back(self) -> None:
+        """Do not save a session that was created before the view ran, and was rolled back with the whole request.
 
         SessionMiddleware would send 400 instead of our response, and the client would not repeat the request.
         """
         session = self._session
-        with suppress(DatabaseFailure):  # The middleware finds out too, and reports it.
+        with suppress(DatabaseFailure):  # SessionMiddleware will hit the same error, and report it.
             if isinstance(session, SessionStore) and session.modified and _has_lost_row(session):
                 prevent_saving(session)
 
@@ -140,7 +139,7 @@ def _may_be_changed(session: SessionBase) -> bool:
 def _save_unless_locked(session: SessionStore, alias: str) -> None:
     """Do not wait for another request that has saved the session: it may wait for a row that the view has changed.
 
-    :raises django.db.Error: it has ended the transaction. SessionMiddleware finds any other error too, and reports it.
+    :raises django.db.Error: a transient error broke the transaction. Other errors are left to SessionMiddleware.
     """
     row = session.model.objects.filter(pk=session.session_key).values("pk")
     try:

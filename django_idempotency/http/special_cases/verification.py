@@ -11,7 +11,7 @@ from ...awaiting import awaited
 from ...claims.claiming import refuse_outage
 from ...core.errors import InvalidSignature, MalformedBody, MethodNotAllowed, without_arguments
 from ...core.policy import ResolvedPolicy
-from ..bodies import BROKEN_OFF, lend
+from ..bodies import BROKEN_OFF, call_and_rewind
 from ..plan import Plan
 
 
@@ -24,9 +24,9 @@ def require_signature(plan: Plan, request: HttpRequest, view_request: Any) -> No
     if plan.refuses_method:
         raise MethodNotAllowed(sorted(plan.policy.methods))
     try:
-        is_valid = lend(request, view_request, _verify, plan.policy, view_request)
+        is_valid = call_and_rewind(request, view_request, _verify, plan.policy, view_request)
     except Exception as error:
-        without_arguments(error)  # The variables of a function that verifies hold its secret.
+        without_arguments(error)  # Keep the signing secret, a local variable of verify, out of error reports.
         if isinstance(error, UnreadablePostError):
             raise MalformedBody(BROKEN_OFF) from error
         if isinstance(error, DatabaseFailure):

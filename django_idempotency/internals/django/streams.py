@@ -1,7 +1,7 @@
 """Let the body of a request be read more than once: by authentication, for the fingerprint, and by the view.
 
-Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``view_request`` is the
-request that the project's code gets. That of the REST framework may have a stream of its own.
+Django has no public way to rewind the stream, and ``request.body`` would keep each upload in memory. ``view_request``
+is the request that the project's code gets. That of the REST framework may have a stream of its own.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ def _is_started(request: HttpRequest) -> bool:
     return is_moved or getattr(request, "_read_started", False)
 
 
-def stop_keeping(request: HttpRequest) -> None:
+def stop_buffering(request: HttpRequest) -> None:
     """Give the stream of the server back if nothing has read it. A view without a claim may want only its beginning."""
     if isinstance(stream := getattr(request, "_stream", None), _UnreadBody):
         request._stream = stream.source
@@ -175,7 +175,7 @@ def _has_stand_in(request: Any) -> bool:
     )
 
 
-def lend(request: HttpRequest, view_request: Any, function: Callable[..., _T], *args: Any) -> _T:
+def call_and_rewind(request: HttpRequest, view_request: Any, function: Callable[..., _T], *args: Any) -> _T:
     """Call code of the project, which may read the body. The view can read it as if nobody had.
 
     :raises UnreadablePostError: the connection has broken during an earlier read.
@@ -195,11 +195,11 @@ def lend(request: HttpRequest, view_request: Any, function: Callable[..., _T], *
 
 
 @contextmanager
-def lend_request(request: HttpRequest, view_request: Any) -> Iterator[None]:
+def preserve_request(request: HttpRequest, view_request: Any) -> Iterator[None]:
     """Let the code inside read the request. The view gets it as if nobody had, even if that code fails.
 
-    :param view_request: the request of another framework around ``request``, or None. It remembers what it has parsed, and
-        that nothing could be parsed.
+    :param view_request: the request of another framework around ``request``, or None. It remembers what it has
+        parsed, and that nothing could be parsed.
     :raises ValueError: the code inside has raised another exception than MalformedKey, and no part of the body is lost.
     """
     keep_readable(request)
@@ -248,7 +248,7 @@ def _rewind_own(request: HttpRequest, view_request: Any) -> None:
 class Bookmark:
     """The position in the body, and in each uploaded file.
 
-    The view may go on where code in front of it has stopped, such as after the first line, or in a lazy parser of CSV.
+    The view may go on where earlier code has stopped, such as after the first line, or in a lazy parser of CSV.
     """
 
     def __init__(self, request: Any, view_request: Any) -> None:
