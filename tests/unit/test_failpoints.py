@@ -59,6 +59,8 @@ def test_arming_replaces_what_was_armed():
     arm("after_claim:raise")
     arm("after_seal:raise")
     hit_failpoint("after_claim")
+    with pytest.raises(FailpointReached, match="after_seal"):
+        hit_failpoint("after_seal")
     arm("")
     hit_failpoint("after_seal")
 

@@ -155,8 +155,16 @@ def test_the_terms_of_an_operation_are_its_own():
         once(key="{order}", lease=5)(declared)
 
 
-def test_what_takes_anything_can_have_any_key():
-    once(key="{order}")(whatever)
+def test_the_key_may_name_any_argument_of_a_function_that_takes_all_keywords(monkeypatch):
+    keys = []
+
+    def run_without_database(request, policy, run):
+        keys.append(request.key)
+        return run()
+
+    monkeypatch.setattr("django_idempotency.functions.run_under_key", run_without_database)
+    assert once(key="invoice-{order}")(whatever)(order=7, amount=2) == {"order": 7, "amount": 2}
+    assert keys == ["invoice-7"]
 
 
 @pytest.mark.wide
