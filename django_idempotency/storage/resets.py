@@ -21,7 +21,7 @@ from .transaction_state import execute_unwrapped
 logger = logging.getLogger("django_idempotency")
 
 # A SET to a value is never repeated: the project may have rolled one back on purpose, and django-tenants remembers what
-# it has sent.
+# it has sent. It may have been meant as a reset, though, so its connection must not serve another request.
 _RESET = re.compile(
     r"""\s*(
         RESET \s [^;]*
@@ -31,6 +31,7 @@ _RESET = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 _SETTING = re.compile(r'(^|;)\s*(RE)?SET\s|\bset_config"?\s*\(', re.IGNORECASE)
+_LOCAL = re.compile(r"\s*(SET\s+LOCAL\s.*|SELECT\s+set_config\s*\([^()]*,\s*true\s*\)\s*)", re.IGNORECASE)
 
 
 class Resets:
@@ -39,6 +40,7 @@ class Resets:
     def __init__(self) -> None:
         self._watched: list[BaseDatabaseWrapper] = []
         self._noted: list[tuple[BaseDatabaseWrapper, str]] = []
+        self._unrepeatable: set[BaseDatabaseWrapper] = set()
 
     def watch(self, connections: Iterable[BaseDatabaseWrapper]) -> None:
         self.stop_watching()
@@ -52,6 +54,8 @@ class Resets:
             db.wrappers_of(self._watched.pop()).remove(self._note)
 
     def repeat(self) -> None:
+        for connection in self._unrepeatable:
+            db.close_after_request(connection)
         for connection, sql in self._noted:
             if not cannot_commit(connection):  # Otherwise, the settings end with the connection or its transaction.
                 try:
@@ -84,4 +88,7 @@ class Resets:
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]
         else:
+            if not all(map(_LOCAL.fullmatch, statements)):
+                self._unrepeatable.add(connection)
+            self._unrepeatable.update(each for each, _ in self._noted)
             self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.

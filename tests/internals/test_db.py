@@ -137,3 +137,16 @@ def test_the_list_of_tasks_that_asgiref_would_cancel_is_taken_away():
         return before, SyncToAsync.threadlocal.task_context
 
     assert asyncio.run(sync_to_async(shield)()) == ([], None)
+
+
+@postgres_only
+def test_a_pool_discards_a_connection_that_is_closed_after_its_request(shared_lab):
+    pooled = connections[shared_lab.session(options={"pool": True})]
+    try:
+        pooled.ensure_connection()
+        driver = pooled.connection
+        db.close_after_request(pooled)
+        pooled.close_if_unusable_or_obsolete()
+        assert driver.closed
+    finally:
+        pooled.close_pool()

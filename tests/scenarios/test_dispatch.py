@@ -324,6 +324,36 @@ def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site, state
         assert cursor.fetchone() == ("limited",)
 
 
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+@pytest.mark.parametrize(
+    ("statements", "status", "is_closed"),
+    [
+        (["SET shop.tenant = 'nobody'"], 400, True),
+        (["SET shop.tenant = 'nobody'"], 201, False),
+        (["RESET shop.tenant", "SET LOCAL lock_timeout = 500"], 400, True),
+        (["SET LOCAL lock_timeout = 500", "SELECT set_config('shop.a', 'b', true)", "RESET shop.tenant"], 400, False),
+    ],
+)
+def test_a_connection_whose_reset_cannot_be_repeated_serves_no_other_request(site, statements, status, is_closed):
+    class Charge(IdempotencyMixin, APIView):
+        def post(self, request):
+            return Response({}, status=status)
+
+        def finalize_response(self, request, response):
+            for statement in statements:
+                cursor.execute(statement)
+            return super().finalize_response(request, response)
+
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        connection.close_at = None  # as with CONN_MAX_AGE=None
+        cursor.execute("SET shop.tenant = 'acme'")
+        assert site.send().status_code == status
+        cursor.execute("RESET shop.tenant")
+    connection.close_if_unusable_or_obsolete()  # The test client leaves this out.
+    assert (connection.connection is None) is is_closed
+
+
 def test_a_base_class_may_answer_a_read_from_its_cache_whatever_the_policy_needs(site):
     class Cached(ViewSet):
         def dispatch(self, request):

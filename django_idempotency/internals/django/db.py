@@ -106,6 +106,8 @@ def set_errors(connection: BaseDatabaseWrapper, occurred: bool) -> None:
 
 def close_after_request(connection: BaseDatabaseWrapper) -> None:
     connection.close_at = 0
+    if hasattr(connection.connection, "_expire_at"):  # psycopg's pool would lend it again with its settings.
+        connection.connection._expire_at = 0
 
 
 def forget_schema(connection: BaseDatabaseWrapper) -> None:
