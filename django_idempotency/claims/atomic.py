@@ -4,7 +4,8 @@ LEASED mode shares ``TransactionalClaim`` with it: in both, the effect and the s
 view. A claim ends in one of two methods:
 
 - ``_finish`` if there is a response. ``failures.decide`` says whether an error response is sealed or releases the key.
-  If an exception handler made that response, ``undo`` has rolled back the view's writes before the handler ran.
+  If an exception handler made that response, the view's writes are gone: the framework's adapter, such as
+  ``drf/guard.py``, has called ``undo`` before that handler.
 - ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
 """
 
@@ -91,7 +92,7 @@ class TransactionalClaim(Claim):
         for block in self.transactions.blocks.values():
             self.health.closed_by_view |= db.was_closed(block.connection)
             if db.had_errors(block.connection):
-                self.health.had_database_error = True
+                self.health.had_operational_error = True
                 self.health.connection_lost |= has_lost_connection(block.connection)
 
     def before_rendering(self) -> None:
@@ -111,12 +112,13 @@ class TransactionalClaim(Claim):
             self._abandon(None)
             return
         hooks = self.transactions.isolate_hooks()
-        if not self._confirm(partial(self._seal_and_commit, response), hooks):
+        if not self._commit_or_look_up(partial(self._seal_and_commit, response), hooks):
+            # One round trip was not possible, and nothing has changed. Seal and commit separately.
             try:
                 self._seal(response, durable=self.block.outermost)
             except BaseException as error:  # noqa: BLE001 - raised again
                 self._fail_to_seal(error)
-            self._confirm(partial(self._commit, result), hooks)
+            self._commit_or_look_up(partial(self._commit, result), hooks)
         self.log_sealed(response)
         hit_failpoint("after_commit")
         if self.block.outermost:
@@ -211,7 +213,7 @@ class TransactionalClaim(Claim):
     def _carry_out(self, action: Action, facts: Facts) -> None:
         """Raise the error of ``action``, or prepare for the seal or the release that follows in ``_finish``."""
         if action is Action.RETRY:
-            self.require_connection()
+            self.require_connection()  # It is lost, so this raises the error for a 503.
         elif action is Action.REFUSE:
             self._refuse(self._find_faulty_alias() or min(facts.broken_aliases, default=self.store.alias))
         elif action is Action.RELEASE:
@@ -288,7 +290,7 @@ class TransactionalClaim(Claim):
         self.transactions.commit(last=self.store.alias)
         return True
 
-    def _confirm(self, commit: Callable[[], bool], hooks: Mapping[str, list[Any]]) -> bool:
+    def _commit_or_look_up(self, commit: Callable[[], bool], hooks: Mapping[str, list[Any]]) -> bool:
         """Return what ``commit`` returns. After an error, look up whether it has committed."""
         try:
             return commit()

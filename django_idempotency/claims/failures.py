@@ -15,7 +15,7 @@ from ..core.outcome_rules import Decision
 
 class Action(Enum):
     SEAL = auto()
-    """Record the response, and commit it with the writes. If the view raised, its writes were undone at that moment."""
+    """Record the response, and commit it. If the view raised or broke its transaction, its writes are gone."""
 
     UNDO_AND_SEAL = auto()
     """Roll the writes back, because they cannot commit, and record the error response without them."""
@@ -34,8 +34,8 @@ class Action(Enum):
 class TransactionHealth:
     """What has gone wrong with the transactions of a claim. Update it before a rollback makes Django forget."""
 
-    had_database_error: bool = False
-    """A query has failed for another reason than its data, such as a lock time-out."""
+    had_operational_error: bool = False
+    """A query has failed, as in a lock time-out. ``IntegrityError`` and ``DataError`` do not count."""
 
     connection_lost: bool = False
     """The server or the network has ended the connection."""
@@ -110,7 +110,7 @@ def decide(facts: Facts) -> Action:
     if _may_succeed_later(facts) and _is_safe_to_roll_back(facts):
         return Action.RELEASE
 
-    # A final error in a broken transaction, such as a 409 after the view has caught an IntegrityError.
+    # A final error, but the transaction on another database is broken, or the rendering has broken the key's.
     if facts.cannot_commit and not facts.has_fault():
         return Action.UNDO_AND_SEAL
 
@@ -126,7 +126,7 @@ def _reports_lost_writes(facts: Facts) -> bool:
 
 
 def _may_succeed_later(facts: Facts) -> bool:
-    failed_after_database_error = facts.health.had_database_error and (facts.is_error or facts.raised)
+    failed_after_database_error = facts.health.had_operational_error and (facts.is_error or facts.raised)
     return facts.rule is Decision.RELEASE or failed_after_database_error
 
 

@@ -21,7 +21,7 @@ from ..core.errors import (
     LoggableError,
     NeedsReview,
     OutcomeUnknown,
-    is_failure,
+    fails_whole_request,
     with_causes,
 )
 from ..core.open_calls import wait_for_sweeper
@@ -362,7 +362,7 @@ class PhasedClaim(CommittedClaim):
 
     def abandon(self, error: BaseException | None = None) -> None:
         super().abandon(error)
-        if self.sealed is not None and is_failure(error):
+        if self.sealed is not None and fails_whole_request(error):
             # The operation has committed. An error from a function called after it would tell the client that nothing
             # was saved, and invite a retry even without a key.
             raise self._annotate_error(OutcomeUnknown()) from error

@@ -229,10 +229,10 @@ class BrokenTransaction(IdempotencyError):
         return ". ".join(map(str, (self.title, *self.args)))
 
 
-def is_failure(error: BaseException | None) -> bool:
-    """Return ``True`` for a refusal that a retry may get past, and for a lost transaction, ``False`` otherwise."""
-    may_pass = isinstance(error, IdempotencyError) and error.retry_after is not None
-    return may_pass or isinstance(error, BrokenTransaction | SilentTooLong)
+def fails_whole_request(error: BaseException | None) -> bool:
+    """Return ``True`` for those errors of this package that ask for a retry, or report a lost transaction."""
+    is_temporary = isinstance(error, IdempotencyError) and error.retry_after is not None
+    return is_temporary or isinstance(error, BrokenTransaction | SilentTooLong)
 
 
 def without_arguments(error: BaseException) -> BaseException:

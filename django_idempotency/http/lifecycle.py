@@ -22,7 +22,7 @@ from ..claims.transactions import RequestTransactions
 from ..core.errors import (
     IdempotencyError,
     ResponseNotStored,
-    is_failure,
+    fails_whole_request,
 )
 from ..core.keys import record_id
 from ..core.request_outcomes import RequestOutcome
@@ -200,7 +200,7 @@ class FrameworkAdapter(Reader):
         """
         if not (self.is_protecting and isinstance(error, IdempotencyError)):
             return False
-        if from_handler and self.claim is not None and not is_failure(error):
+        if from_handler and self.claim is not None and not fails_whole_request(error):
             self._nested_once_error = ref(error)
         return self._nested_once_error is None or error is not self._nested_once_error()
 
@@ -238,7 +238,7 @@ class FrameworkAdapter(Reader):
         finally:
             if self.session:
                 self.session.keep_login(has_failed=not is_refused_by_view)
-            if self.is_protecting and is_failure(error):
+            if self.is_protecting and fails_whole_request(error):
                 # This error becomes a response, so ATOMIC_REQUESTS would commit. But the client will retry, so also
                 # undo what was written before the view, such as marking a one-time code as used.
                 self.transactions.undo_request()
@@ -262,7 +262,9 @@ class FrameworkAdapter(Reader):
             self.is_protecting = True
             _hide_post_parameters(self.request)
             raise report_outage(error) from error
-        if is_failure(error) and self.find_unclaimed_endpoint():  # The authentication may call a function under once.
+        if (
+            fails_whole_request(error) and self.find_unclaimed_endpoint()
+        ):  # The authentication may call a function under once.
             self.is_protecting = True
 
 

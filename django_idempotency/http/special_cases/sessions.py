@@ -21,7 +21,7 @@ from ...core.errors import (
     OutcomeUnknown,
     StoreUnavailable,
     TransactionConflict,
-    is_failure,
+    fails_whole_request,
 )
 from ...internals.django.db import cannot_commit
 from ...internals.django.sessions import allow_expiry, prevent_saving, read_anew
@@ -55,7 +55,7 @@ class SessionKeeper:
             self._save_before_disconnect()
 
     def after_error(self, error: BaseException) -> None:
-        if is_failure(error):
+        if fails_whole_request(error):
             self._skip_saving_if_rolled_back()
         if isinstance(error, LeaseLost | InProgress | Held):
             self._skip_saving()  # The retry needs it as it was, such as with its cart.
