@@ -262,9 +262,8 @@ class FrameworkAdapter(Reader):
             self.is_protecting = True
             _hide_post_parameters(self.request)
             raise report_outage(error) from error
-        if (
-            fails_whole_request(error) and self.find_unclaimed_endpoint()
-        ):  # The authentication may call a function under once.
+        # The authentication may call a function under once.
+        if fails_whole_request(error) and self.find_unclaimed_endpoint():
             self.is_protecting = True
 
 

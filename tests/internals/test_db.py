@@ -140,8 +140,9 @@ def test_the_list_of_tasks_that_asgiref_would_cancel_is_taken_away():
 
 
 @postgres_only
-def test_a_pool_discards_a_connection_that_is_closed_after_its_request(shared_lab):
-    pooled = connections[shared_lab.session(options={"pool": True})]
+def test_a_pool_discards_a_connection_that_is_closed_after_its_request(connection):
+    pooled = connection.copy()
+    pooled.settings_dict |= {"CONN_MAX_AGE": 0, "OPTIONS": connection.settings_dict["OPTIONS"] | {"pool": True}}
     try:
         pooled.ensure_connection()
         driver = pooled.connection

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 
 import psycopg
 import pytest
@@ -241,7 +242,7 @@ def cut_commit(monkeypatch):
             raise OperationalError("server closed the connection unexpectedly")
 
         def execute_and_break(self, query, *arguments, **named):
-            if not str(query).endswith("; COMMIT"):
+            if not re.search(r";\s*COMMIT$", str(query)):
                 return execute(self, query, *arguments, **named)
             heal()
             if done:
@@ -272,7 +273,7 @@ def interrupt_commit(monkeypatch):
         execute = psycopg.ClientCursor.execute
 
         def send_and_raise(self, query, arguments=None, **named):
-            if not str(query).endswith("; COMMIT"):
+            if not re.search(r";\s*COMMIT$", str(query)):
                 return execute(self, query, arguments, **named)
             monkeypatch.setattr(psycopg.ClientCursor, "execute", execute)
             self.connection.pgconn.send_query(self.mogrify(query, arguments).encode())
@@ -356,7 +357,7 @@ class TestLostAnswers:
         def view(request):
             if same_name:
                 with connection.cursor() as cursor:
-                    cursor.execute(f"SAVEPOINT {postgres._BEFORE_SEAL}")
+                    cursor.execute(f"SAVEPOINT {postgres.BEFORE_SEAL}")
             effect()
             return StreamingHttpResponse(chunks(), status=201)
 
