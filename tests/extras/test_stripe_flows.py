@@ -44,7 +44,8 @@ def api(django_db_setup, shared_stand_in, markers):
     account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": shared_stand_in.url}
     failpoints = ",".join(f"{point}:kill@{path}" for point, path in markers.items())
     environment = account | {"ROOT_URLCONF": "example_project.urls", "IDEMPOTENCY_FAILPOINTS": failpoints}
-    with patch.dict(load_operations()), served(environment | {"CONN_MAX_AGE": "60"}, threads=2) as server:
+    # A request can wait for an early webhook that waits for another one, and one worker may get all of them.
+    with patch.dict(load_operations()), served(environment | {"CONN_MAX_AGE": "60"}, threads=4) as server:
         with override_settings(**account):
             runpy.run_module("example_project.marketplace.checkout")  # for the sweeper in this process
         yield server
