@@ -73,7 +73,6 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "plain: second look": (Edit(PLAIN, "if inserted and not sealed:", "if inserted:"),),
     "plain: reach of the look": (Edit(PLAIN, "_sealed WHERE id", "_sealed WHERE expires_at <= %(latest)s AND id"),),
     "plain: withdrawn claim": (Edit(PLAIN, "AND EXISTS (SELECT FROM sealed)", "AND false"),),
-    "plain: new partitions": (Edit(PLAIN, "pg_partition_root('idempotency_key_sealed')", "1"),),
     "plain: isolation check": (Edit(PLAIN, " AND current_setting('transaction_isolation') = 'read committed'", ""),),
     "plain: owner token": (Edit(PLAIN, "owner_token = %s RETURNING", "%s <> '' RETURNING"),),
     "plain: COMMIT needs a seal": (Edit(PLAIN, "current_setting('not sealed: lost')", "1"),),
@@ -116,7 +115,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 
 EXPECTED_IN = {
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
-    "plain: standby": "tests/integration/storage/test_replication.py",
+    "signature": "tests/integration/docs/test_webhooks.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",
@@ -127,7 +126,7 @@ EXPECTED_IN = {
     "users without an id": "tests/unit/test_scopes.py",
     "path": "tests/scenarios/test_callers.py",
     "lease check": "tests/integration/storage/test_store.py",
-    "review": "tests/integration/operations/test_steps.py",
+    "review": "tests/integration/operations/test_changed_code.py",
     "announcement of a call": "tests/integration/operations/test_steps.py",
     "doubt of an earlier attempt": "tests/integration/recovery/test_open_calls.py",
     "recovery beside retries": "tests/integration/recovery/test_properties.py",

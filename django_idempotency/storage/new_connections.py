@@ -83,6 +83,7 @@ ON CONFLICT (id) DO NOTHING RETURNING true
 """
 
 # A transaction remembers the partitions that it has seen. This call makes it notice new ones.
+# The statements below also do so in the tests, but PostgreSQL does not promise that.
 _NOTICE_PARTITIONS = "SELECT pg_partition_root('idempotency_key_sealed') IS NULL"
 
 # This search decides. As a statement of its own, it sees what another request has sealed while the INSERT waited. It

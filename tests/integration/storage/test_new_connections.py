@@ -199,6 +199,21 @@ def test_a_session_that_is_read_only_still_replays(shared_lab, owner):
     assert reader.claim(rival_of(owner.sealed(new_claim()))).record.response == CREATED
 
 
+@plain
+def test_a_plain_claim_and_a_plain_replay_name_a_server_whose_commits_wait_for_a_standby(lab):
+    keys, claim = Keys(lab.session()), new_claim()
+    # The setting is for the whole server, which other tests share. test_replication.py has a real standby.
+    lab.do(
+        "CREATE FUNCTION current_setting(text) RETURNS text"
+        " RETURN CASE $1 WHEN 'synchronous_standby_names' THEN '*' ELSE pg_catalog.current_setting($1) END",
+        f"SET search_path = {lab.schema}, pg_catalog",
+        "SET synchronous_commit = on",
+        alias=keys.alias,
+    )
+    assert keys.claim(claim).primary
+    assert keys.claim(rival_of(keys.sealed(new_claim()))).primary
+
+
 # --- the seal ---
 
 

@@ -49,6 +49,8 @@ def test_the_check_prints_the_grant_that_a_role_needs_to_wait_for_the_standby(pr
     for name in query(primary, "SELECT oid::regprocedure::text FROM pg_proc WHERE proname = 'pg_logical_emit_message'"):
         query(primary, f"REVOKE EXECUTE ON FUNCTION {name} FROM PUBLIC")
     assert "OutcomeUnknown" in manage(serving, "shell", "-c", CALL % "rights").stderr
+    plain = "from tests.support.claim_paths import taking; taking('plain').start()"
+    assert "OutcomeUnknown" in manage(serving, "shell", "-c", plain + CALL % "rights").stderr
     checked = manage(serving, "check", "--database", "default")
     assert (checked.returncode, "E035" in checked.stderr) == (1, True)
     assert "pg_logical_emit_message" in manage(serving, "idempotency", "status").stdout
