@@ -12,14 +12,6 @@ from django.db import connection, transaction
 # Made by migrate, once, and expected by everybody.
 _KEPT = (ContentType, Permission)
 
-_to_vacuum = False
-
-
-def vacuum_at_the_end() -> None:
-    """Where autovacuum is off, what a test leaves dead is read by every test after it."""
-    global _to_vacuum  # noqa: PLW0603 - said by one test at a time, before its end
-    _to_vacuum = True
-
 
 def delete_everything(test_case: Any = None) -> None:
     """In place of ``TransactionTestCase._fixture_teardown``, which truncates each table and migrates anew."""
@@ -33,15 +25,6 @@ def delete_everything(test_case: Any = None) -> None:
         # psycopg takes several at once, SQLite one at a time.
         for statement in ["; ".join(statements)] if connection.vendor == "postgresql" else statements:
             cursor.execute(statement)
-    _vacuum()
-
-
-def _vacuum() -> None:
-    global _to_vacuum  # noqa: PLW0603
-    if _to_vacuum and connection.vendor == "postgresql":
-        with connection.cursor() as cursor:
-            cursor.execute("VACUUM idempotency_key")
-    _to_vacuum = False
 
 
 def _abandon_connection() -> None:

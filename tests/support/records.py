@@ -14,8 +14,6 @@ from django.utils import timezone
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey, OldestInFlight, OutcomeCount
 
-from .commits import vacuum_at_the_end
-
 PAY = "shop.views.pay:POST"
 
 
@@ -79,10 +77,14 @@ def seal_many(n: int, *, first: int = 1, endpoints: tuple[str, ...] = (PAY,), bo
         "body": body,
     }
     with connection.cursor() as cursor:
+        if n >= 10_000:
+            # TRUNCATE starts new files, which the test's rollback discards. Later tests would meet the dead rows.
+            cursor.execute(
+                "CREATE TEMPORARY TABLE kept AS TABLE idempotency_key; TRUNCATE idempotency_key;"
+                " INSERT INTO idempotency_key TABLE kept; DROP TABLE kept"
+            )
         cursor.execute(SEALED, terms)
         cursor.execute("ANALYZE idempotency_key")
-    if n >= 10_000:
-        vacuum_at_the_end()
 
 
 def scans(sql: str) -> Iterator[dict[str, Any]]:
