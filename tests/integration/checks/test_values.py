@@ -51,7 +51,7 @@ def declare(annotation):
 
 
 def warned():
-    messages = [each for each in run_checks(tags=["idempotency"]) if short_id(each) == "W062"]
+    messages = [each for each in run_checks(tags=["idempotency"], databases=[]) if short_id(each) == "W062"]
     return [each.msg.partition("declared with ")[2].partition(",")[0] for each in messages if each.obj == "shop.judge"]
 
 
