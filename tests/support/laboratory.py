@@ -217,7 +217,8 @@ def lab(laboratory_database, django_db_blocker) -> Iterator[Laboratory]:
 @pytest.fixture(scope="session")
 def shared_schema(laboratory_database, django_db_blocker) -> Iterator[str]:
     """A schema for tests that only use the tables, each with keys of its own."""
-    with django_db_blocker.unblock(), laboratory_in(laboratory_database) as made:
+    # Blocked again while other tests run, or those without a mark would reach a database.
+    with django_db_blocker.unblock(), laboratory_in(laboratory_database) as made, django_db_blocker.block():
         yield made.schema
 
 
