@@ -172,6 +172,14 @@ def own_leases() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
+def own_warnings() -> None:
+    """A warning that an earlier test has caused would not be logged again."""
+    from django_idempotency.notices import forget_warnings
+
+    forget_warnings()
+
+
+@pytest.fixture(autouse=True)
 def claim_path(request: pytest.FixtureRequest) -> Iterator[str]:
     """The path of the run, unless the test chooses its own with ``claim_paths.on()``."""
     path = getattr(request, "param", None) or claim_paths.path_of_run()

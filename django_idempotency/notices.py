@@ -1,0 +1,32 @@
+"""Warnings about what a key changes in the project's code. Each is logged once in a process, not with each request."""
+
+from __future__ import annotations
+
+import logging
+
+from django.dispatch import Signal
+
+logger = logging.getLogger("django_idempotency")
+
+noticed = Signal()
+"""Sent with ``endpoint`` and ``message`` each time, also if the warning was logged before. The test kit listens."""
+
+_logged: set[str] = set()
+
+
+def warn_once(endpoint: str, template: str, *arguments: object) -> None:
+    """Log a warning that names the endpoint and the way out.
+
+    The arguments must come from code, and never from a request: each different message is remembered. During a
+    claim, call this through ``claim.after_end``, because a log handler could break the transaction.
+    """
+    message = template % arguments
+    noticed.send(None, endpoint=endpoint, message=message)
+    if message not in _logged:
+        _logged.add(message)
+        logger.warning(template, *arguments)
+
+
+def forget_warnings() -> None:
+    """Let each warning be logged again, as in a new process."""
+    _logged.clear()
