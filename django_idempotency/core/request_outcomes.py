@@ -58,6 +58,9 @@ class RequestOutcome(str, Enum):
     ANONYMOUS = "anonymous"
     """It had a key and ran unprotected, because its caller is anonymous and the policy has ``allow_anonymous``."""
 
+    LEFT_OUT = "left_out"
+    """It had a key and ran unprotected, because ``protect()`` could not protect its view."""
+
     RELEASED = "released"
     """It was rolled back, and its key is free again."""
 
