@@ -12,11 +12,11 @@ from django.db import Error as DatabaseFailure, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _
 
-from ..checks.inspection.plain import views_in_use
-from ..checks.terms import protections_of
 from ..conf import current
 from ..core.pasted import as_id, read_reference
 from ..core.scope import endpoint_name
+from ..discovery.protections import protections_of
+from ..discovery.views import views_in_use
 from ..models import OutcomeCount
 from ..recovery import finding
 from ..recovery.display import describe_caller, describe_request, format_duration

@@ -1,7 +1,7 @@
 """The checks of ``manage.py check``. docs/reference/checks.md lists them.
 
 They read the settings, the routers and the URLconf. With ``--database default`` they also ask the server. Both
-``inspection`` and ``storage.inspection`` collect the facts, and the modules here judge them. Only ``early_tasks`` looks
+``discovery`` and ``storage.inspection`` collect the facts, and the modules here judge them. Only ``early_tasks`` looks
 at requests, and writes to the log.
 """
 
@@ -14,15 +14,16 @@ from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Tags, register
 
 from ..conf import current, problems
+from ..discovery.protections import protections_of
+from ..discovery.views import views_in_use
 from . import settings, views
 from .databases import database_faults
 from .endpoints import unprotected_endpoints
 from .health import HEALTH, weighed
 from .ids import found, short_id
-from .inspection.plain import views_in_use
 from .names import vanished_names
 from .operations import operation_faults
-from .terms import protections_of, terms_of
+from .policies import terms_of
 from .values import lost_classes
 
 TAG = "idempotency"

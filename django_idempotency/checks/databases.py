@@ -25,7 +25,7 @@ from ..storage.transaction_state import time_limit
 from .health import health, is_migrating, is_testing
 from .ids import found
 from .layouts import other_layout, separate_commits
-from .terms import Terms, alias_of, isolation
+from .policies import Terms, alias_of, isolation
 
 _APP = "django_idempotency"
 _NO_RIGHT = "42501"

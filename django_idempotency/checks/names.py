@@ -12,6 +12,8 @@ from django.utils.module_loading import autodiscover_modules
 from ..conf import current
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..core.scope import WITHOUT_KEY
+from ..discovery.protections import drf_inspection, protections_of
+from ..discovery.views import views_in_use
 from ..functions import registered_names
 from ..monitoring import history
 from ..recovery.sweeping import load_operations
@@ -20,8 +22,6 @@ from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
 from ..storage.transaction_state import time_limit
 from .ids import found
-from .inspection.plain import views_in_use
-from .terms import drf_inspection, protections_of
 
 
 def vanished_names(alias: str) -> Iterator[CheckMessage]:

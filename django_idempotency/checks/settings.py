@@ -18,13 +18,14 @@ from django.utils.module_loading import import_string
 
 from ..conf import current, problems
 from ..core.policy import IdempotencyPolicy
+from ..discovery.protections import drf_inspection
+from ..discovery.views import views_in_use
 from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
 from .ids import found
-from .inspection.plain import views_in_use
-from .terms import Terms, alias_of, drf_inspection, isolation
+from .policies import Terms, alias_of, isolation
 
 
 def observe_only() -> Iterator[CheckMessage]:

@@ -20,10 +20,10 @@ from ..core.classes import can_rebuild, is_pydantic
 from ..core.money import find_money_type
 from ..core.value_types import class_named, find_class_name, find_functions
 from ..core.values import KEPT_IN_CLASSES
+from ..discovery.views import views_in_use
 from ..functions import registered_functions
 from ..recovery.sweeping import load_operations
 from .ids import found
-from .inspection.plain import views_in_use
 
 _JSON = (dict, list, str, bool, float, NoneType)
 

@@ -13,18 +13,19 @@ from django.db import router
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
+from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolved
+from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
 from .ids import found
-from .inspection.middleware import (
+from .middleware import (
     is_host_read_by_middleware,
     is_set_by_middleware,
     middleware_in_use,
     opens_transaction,
 )
-from .inspection.plain import Protection, ViewInUse
+from .policies import alias_of
 from .settings import follows_key, listed
-from .terms import alias_of, drf_inspection, ninja_inspection, protections_of, resolved
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 _WITHOUT_TENANT = (*GENERIC, by_user_or_session)

@@ -13,9 +13,9 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from ..checks.endpoints import Endpoint, find_endpoints
 from ..conf import current
 from ..core.wording import number_of
+from ..discovery.endpoints import Endpoint, find_endpoints
 from ..recovery.display import format_duration
 from .reports import NEEDS_ATTENTION, Options, Output
 

@@ -16,6 +16,7 @@ from django.db.models.functions import Lag
 from django.utils.translation import gettext as _
 
 from ..core.scope import WITHOUT_KEY
+from ..discovery.endpoints import find_webhook_endpoints
 from ..retention.chunks import latest
 from ..storage.ages import span
 from ..storage.dialects import Now
@@ -62,8 +63,6 @@ def find_signs(alias: str) -> list[Sign]:
 
     Webhooks are left out: their fingerprints have no body, so different events look like one request.
     """
-    from ..checks.endpoints import find_webhook_endpoints  # A record does not name its policy. The checks import us.
-
     signs = [each for each in count_repeats(alias) if each.repeats >= max(_REPEATS, _REPEAT_SHARE * each.records)]
     webhooks = find_webhook_endpoints() if signs else set()
     return [each for each in signs if unquote(each.endpoint) not in webhooks]

@@ -6,13 +6,12 @@ from urllib.parse import unquote
 
 from ..core.policy import BodyCodec
 from ..core.scope import endpoint_of
+from ..discovery.protections import protections_of
+from ..discovery.views import views_in_use
 
 
 def find_view_codec(scope: str) -> BodyCodec | None:
     """Return the codec that the view of this scope declares in ROOT_URLCONF, if there is exactly one."""
-    from ..checks.inspection.plain import views_in_use  # The checks import the sweeper.
-    from ..checks.terms import protections_of
-
     name, _, method = unquote(endpoint_of(scope)).rpartition(":")
     views = [each for each in protections_of(views_in_use()) if (name, method) in each.endpoints]
     codecs: list[BodyCodec | None] = [getattr(each.policy, "body_codec", None) for each in views]

@@ -11,8 +11,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.urls import URLPattern, URLResolver
 from django.views import View
 
-from ..checks.inspection.plain import Omission, inspect_view, omission_of
 from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
+from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import layers_of
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
 from .views import ViewProtector

@@ -14,18 +14,18 @@ from django.views import View
 from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
-from ..checks.endpoints import READ_ONLY
-from ..checks.inspection.plain import (
+from ..conf import current
+from ..core.policy import IdempotencyPolicy
+from ..discovery.decorators import has_unknown_decorator
+from ..discovery.endpoints import READ_ONLY
+from ..discovery.protections import protections_of
+from ..discovery.views import (
     ViewInUse,
     find_handlers,
     find_unsafe_methods,
-    has_unknown_decorator,
     inspect_view,
     reached_classes,
 )
-from ..checks.terms import protections_of
-from ..conf import current
-from ..core.policy import IdempotencyPolicy
 from ..drf import IdempotencyMixin
 from ..drf.schema import inherit_extension
 from ..http import idempotent_view

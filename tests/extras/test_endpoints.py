@@ -5,7 +5,7 @@ from __future__ import annotations
 from django.urls import path
 from ninja import NinjaAPI
 
-from django_idempotency.checks.endpoints import find_endpoints
+from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.ninja import idempotent
 from django_idempotency.urls import protect
 

@@ -12,7 +12,7 @@ from django.urls import path
 from django.views.debug import ExceptionReporter
 
 from django_idempotency import FingerprintRules
-from django_idempotency.checks.endpoints import find_endpoints
+from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.keys import from_body
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring.broken_clients import count_repeats, find_signs

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from django_idempotency.checks.endpoints import find_endpoints
+from django_idempotency.discovery.endpoints import find_endpoints
 from example_project.payments import processor
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory
 from example_project.payments.models import Account, Charge, Refund, Transfer

@@ -10,8 +10,8 @@ from django.conf import settings
 from django.db.transaction import Atomic
 from django.utils.module_loading import import_string
 
-from ...http.layers import layers_of
-from ...internals.python import assigned_attributes, codes_of, words_of
+from ..http.layers import layers_of
+from ..internals.python import assigned_attributes, codes_of, words_of
 
 
 def middleware_in_use() -> Iterator[Any]:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from ninja.openapi import views as openapi
 from ninja.operation import Operation
 
-from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ...http.layers import dotted_path, layers_of, own_attribute
-from ...internals.ninja import authenticates, operations_in
-from .plain import Protection, ViewInUse, find_transactions, has_unknown_decorator
+from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..http.layers import dotted_path, layers_of, own_attribute
+from ..internals.ninja import authenticates, operations_in
+from .decorators import has_unknown_decorator
+from .views import Protection, ViewInUse, find_transactions
 
 
 def find_protections(view: ViewInUse) -> list[Protection]:

@@ -16,13 +16,12 @@ from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.views import View
 
-from ...conf import current
-from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ...http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
-from ...http.validation import mentions
-from ...internals.django.decorators import decorators_in, required_methods
-from ...internals.django.querysets import named_database
-from ...internals.python import defining_module
+from ..conf import current
+from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
+from ..http.validation import mentions
+from ..internals.django.decorators import decorators_in, required_methods
+from ..internals.django.querysets import named_database
 
 
 @dataclass(frozen=True)
@@ -228,31 +227,11 @@ def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
     return handlers.isdisjoint(map(id, layers_of(layer)))
 
 
-def has_unknown_decorator(handler: Any) -> bool:
-    """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
-    wrappers = [layer for layer in layers_of(handler) if len([*layers_of(layer)]) > 1]
-    modules = [getattr(each, "__module__", "") for layer in wrappers for each in decorators_in(layer)]
-    modules += [defining_module(layer) for layer in wrappers if not decorators_in(layer)]
-    return any(not module.startswith(_HARMLESS) for module in modules)
-
-
 def _listed_above_protection(layer: Any) -> Sequence[Any]:
     """Return the decorators that one ``method_decorator`` puts around ``idempotent_view``."""
     listed = decorators_in(layer)
     ours = (place for place, each in enumerate(listed) if dotted_path(each).startswith("django_idempotency."))
     return listed[next(ours, len(listed)) :]
-
-
-_HARMLESS = (
-    "contextlib",  # atomic()
-    "django.db.",
-    "django.views.",
-    "django_idempotency.",
-    "drf_spectacular.",
-    "ninja.",
-    "rest_framework.",
-)
-"""The decorators of these modules check no access."""
 
 
 def _find_views(

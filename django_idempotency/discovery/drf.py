@@ -11,18 +11,19 @@ from django.db.models import AutoField
 from rest_framework.permissions import AllowAny, BasePermission
 from rest_framework.views import APIView
 
-from ...conf import current
-from ...core.policy import UNSAFE_METHODS, IdempotencyPolicy
-from ...drf.chosen_ids import find_id_fields
-from ...drf.hooks import overrides
-from ...drf.mixin import IdempotencyMixin
-from ...drf.policies import Mark, find_called, find_marks, mark_of
-from ...drf.preconditions import PreconditionMixin
-from ...http.layers import dotted_path, layers_of, own_attribute
-from ...http.validation import find_access_decorator, find_inherited, mentions
-from ...internals.rest_framework import evaluate_permission
-from . import plain
-from .plain import Protection, ViewInUse, find_handlers, find_named_models, has_unknown_decorator, reached_classes
+from ..conf import current
+from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..drf.chosen_ids import find_id_fields
+from ..drf.hooks import overrides
+from ..drf.mixin import IdempotencyMixin
+from ..drf.policies import Mark, find_called, find_marks, mark_of
+from ..drf.preconditions import PreconditionMixin
+from ..http.layers import dotted_path, layers_of, own_attribute
+from ..http.validation import find_access_decorator, find_inherited, mentions
+from ..internals.rest_framework import evaluate_permission
+from . import views as plain
+from .decorators import has_unknown_decorator
+from .views import Protection, ViewInUse, find_handlers, find_named_models, reached_classes
 
 _NEEDS_MIXIN = "Let {view} inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."

@@ -1,1 +1,0 @@
-"""Collect facts about the views and the middleware of a project, without a request. The checks judge them."""

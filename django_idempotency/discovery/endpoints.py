@@ -1,0 +1,110 @@
+"""Find the endpoints where a client can change something, with or without protection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from ..conf import current
+from ..core.fingerprint import EventRules
+from ..core.policy import ResolvedPolicy
+from .protections import drf_inspection, ninja_inspection, protections_of, resolved
+from .views import Omission, ViewInUse, find_unsafe_methods, views_in_use
+
+READ_ONLY = (
+    "django.contrib.flatpages.views.",
+    "django.contrib.sitemaps.views.",
+    "django.contrib.staticfiles.views.serve",
+    "django.views.generic.base.RedirectView",
+    "django.views.static.serve",
+)
+"""Views of Django that take each method and change nothing."""
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """One method of one URL.
+
+    :param is_protected: requests with a key are protected, or ``get_idempotency_policy`` decides that for each request.
+    :param policy: None if the endpoint is not protected, or if the policy depends on the request.
+    :param omission: why ``protect()`` has left it without protection.
+    """
+
+    url: str
+    method: str
+    view: str
+    is_protected: bool
+    policy: ResolvedPolicy | None
+    omission: Omission | None = None
+
+    @property
+    def is_excluded(self) -> bool:
+        return self.omission is not None and self.omission.is_intended
+
+    @property
+    def needs_protection(self) -> bool:
+        """``True`` if it has none, and neither ``protect()`` nor UNPROTECTED excludes it, ``False`` otherwise."""
+        return not (self.is_protected or self.is_excluded or self.url.startswith(current().UNPROTECTED or ()))
+
+
+def find_endpoints() -> list[Endpoint]:
+    """Return the endpoints of ROOT_URLCONF whose method needs a key, by the setting METHODS or by their policy.
+
+    Pages of the admin are among them only if they are protected.
+    """
+    endpoints = {
+        (endpoint.url, endpoint.method, endpoint.view): endpoint
+        for view in views_in_use()
+        for endpoint in _endpoints_of(view)
+        if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(READ_ONLY))
+    }
+    return sorted(endpoints.values(), key=lambda each: (each.is_protected, each.url, each.method, each.view))
+
+
+def find_webhook_endpoints() -> set[str]:
+    """Return the names of the endpoints in ROOT_URLCONF whose policy does not compare the bodies of events."""
+    return {
+        f"{name}:{method}"
+        for each in protections_of(views_in_use())
+        if isinstance(getattr(each.policy, "fingerprint", None), EventRules)
+        for name, method in each.endpoints
+    }
+
+
+def _endpoints_of(view: ViewInUse) -> Iterator[Endpoint]:
+    policies, drf, ninja = _policies_of(view), drf_inspection(), ninja_inspection()
+    has_hook = drf is not None and drf.has_policy_hook(view)
+    # The methods that the view takes, and what handles each of them.
+    names = (ninja and ninja.find_handlers(view)) or dict.fromkeys(find_unsafe_methods(view), view.name)
+    omitted = view.omission.methods if view.omission else frozenset()
+    expected = current().METHODS | omitted
+    for method in names.keys() & ((expected - _methods_behind_signatures(view)) | policies.keys()):
+        is_protected = has_hook or method in policies
+        omission = view.omission if method in omitted and not is_protected else None
+        for url in _urls_of(view):
+            policy = None if has_hook else policies.get(method)
+            yield Endpoint(url, method, names[method], is_protected, policy, omission)
+
+
+def _methods_behind_signatures(view: ViewInUse) -> set[str]:
+    """Return the methods that are either protected or refused, because their policy has a ``verify``."""
+    signed = (each for each in protections_of([view]) if getattr(each.policy, "verify", None) is not None)
+    return {method for each in signed for method in each.meant_for}
+
+
+def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:
+    policies: dict[str, ResolvedPolicy] = {}
+    for protection in protections_of([view]):
+        policy = resolved(protection)
+        if isinstance(policy, ResolvedPolicy):  # Otherwise each request fails, and E021 says why.
+            policies |= {method: policy for _, method in protection.endpoints if method in policy.methods}
+    return policies
+
+
+def _urls_of(view: ViewInUse) -> list[str]:
+    # Only here, since it imports the admin.
+    from django.contrib.admindocs.views import simplify_regex
+
+    urls = [simplify_regex(route) for route in view.routes]
+    # The REST framework adds a second URL to each view, for a suffix such as .json.
+    return [url for url in urls if "format>" not in url] or urls

@@ -1,0 +1,56 @@
+"""Collect the protections of views, whichever framework they are written in."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from types import ModuleType
+
+from django.core.exceptions import ImproperlyConfigured
+
+from ..conf import current
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from . import views as plain
+from .views import Protection, ViewInUse
+
+
+def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
+    frameworks = [each for each in (plain, drf_inspection(), ninja_inspection()) if each is not None]
+    protections: dict[tuple[str, int], list[Protection]] = {}
+    for view in views:
+        for each in [each for framework in frameworks for each in framework.find_protections(view)]:
+            # A view can have several URLs, and as_view() can give each of them another policy.
+            known = protections.setdefault((each.view, each.identity), [])
+            if all(each.policy != other.policy for other in known):
+                known.append(each)
+    return [each for known in protections.values() for each in known]
+
+
+def drf_inspection() -> ModuleType | None:
+    """Return ``discovery.drf``. None if nothing has imported REST framework, so that it need not be loaded."""
+    if "rest_framework.views" not in sys.modules:
+        return None
+    from . import drf
+
+    return drf
+
+
+def ninja_inspection() -> ModuleType | None:
+    """Return ``discovery.ninja``. None if nothing has imported Django Ninja, or if its release is too old for us."""
+    if "ninja.operation" not in sys.modules:
+        return None
+    try:
+        from . import ninja
+    except ImportError:
+        return None
+    return ninja
+
+
+def resolved(protection: Protection) -> ResolvedPolicy | str:
+    """Return the policy with the settings filled in, or a message about what is wrong with it."""
+    if not isinstance(protection.policy, IdempotencyPolicy):
+        return f"idempotency_policy must be an IdempotencyPolicy or None, not {protection.policy!r}."
+    try:
+        return current().resolve(protection.policy)
+    except ImproperlyConfigured as error:
+        return str(error)
