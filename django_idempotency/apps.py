@@ -37,4 +37,8 @@ class IdempotencyConfig(AppConfig):
                 failpoints.arm(os.environ.get(failpoints.VARIABLE, ""))
             if current().PROMETHEUS:
                 from .monitoring import prometheus  # noqa: F401
+        if os.environ.get("IDEMPOTENCY_REHEARSE", "").lower() not in ("", "0", "false", "no", "off"):
+            from .testing.rehearsal.sending import start_rehearsal
+
+            start_rehearsal()
         current.cache_clear()  # Settings that are read from now on have their dotted paths imported.

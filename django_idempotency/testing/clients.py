@@ -18,8 +18,7 @@ class Client(test.Client):
 
     def request(self, **environ: Any) -> Any:
         if environ.get("REQUEST_METHOD") in UNSAFE_METHODS:
-            # A key that the test sets itself replaces this one.
-            environ = {name_in_meta(current().HEADER): str(uuid4()), **self.defaults, **environ}
+            environ = add_key_to_environ({**self.defaults, **environ})
         return super().request(**environ)
 
 
@@ -27,13 +26,31 @@ class AsyncClient(test.AsyncClient):
     """Django's ``AsyncClient``, which sends a new key with each unsafe request that has none."""
 
     async def request(self, **scope: Any) -> Any:
-        name = current().HEADER.lower().encode()
-        headers = scope.get("headers", [])
-        given = {each.replace(b"_", b"-") for each, _ in headers}  # The first releases of Django 5.2 write underscores.
-        if scope.get("method") in UNSAFE_METHODS and name not in given:
-            scope["headers"] = [*headers, (name, str(uuid4()).encode())]
+        if scope.get("method") in UNSAFE_METHODS:
+            scope = add_key_to_scope(scope)
         return await super().request(**scope)
 
 
 class APIClient(Client, rest_framework_test.APIClient):
     """The ``APIClient`` of the REST framework, which sends a new key with each unsafe request that has none."""
+
+
+def add_key_to_environ(environ: dict[str, Any]) -> dict[str, Any]:
+    """Return the WSGI request with a new key, unless the test has set its own."""
+    return {name_in_meta(current().HEADER): _make_key(), **environ}
+
+
+def add_key_to_scope(scope: dict[str, Any]) -> dict[str, Any]:
+    """Return the ASGI request with a new key, unless the test has set its own."""
+    name = current().HEADER.lower().encode()
+    headers = scope.get("headers", [])
+    given = {each.replace(b"_", b"-") for each, _ in headers}  # The first releases of Django 5.2 write underscores.
+    if name in given:
+        return scope
+    return {**scope, "headers": [*headers, (name, _make_key().encode())]}
+
+
+def _make_key() -> str:
+    if current().STRICT_KEYS:
+        return f'"{uuid4()}"'
+    return str(uuid4())

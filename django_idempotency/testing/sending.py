@@ -66,8 +66,12 @@ def encode(data: Any, format: str) -> tuple[str | bytes, str]:
     return (data or b"") if is_raw else json.dumps(data, cls=DjangoJSONEncoder), "application/json"
 
 
+class RetrySafetyClient(APIClient):
+    """A rehearsal leaves this client alone, because ``RetrySafety`` arranges its own retries."""
+
+
 def client_of(user: Any) -> APIClient:
-    client = APIClient(raise_request_exception=False)
+    client = RetrySafetyClient(raise_request_exception=False)
     if user is not None:
         client.force_authenticate(user)  # for the REST framework
         if isinstance(user, get_user_model()) and apps.is_installed("django.contrib.sessions"):

@@ -1,9 +1,10 @@
-"""Whether a project's tests are running, and the transaction around each."""
+"""Whether a project's tests are running, the transaction around each, and the requests of their clients."""
 
 import sys
+from copy import deepcopy
 from typing import Any
 
-from django.db import transaction
+from django.db import connections, transaction
 
 
 def within_test_environment() -> bool:
@@ -20,3 +21,17 @@ def atomic_of_test_case(alias: str) -> transaction.Atomic:
     block: Any = transaction.atomic(using=alias)
     block._from_testcase = True
     return block  # type: ignore[no-any-return]
+
+
+def is_capturing_queries() -> bool:
+    """Return ``True`` inside ``assertNumQueries`` and its relatives, ``False`` otherwise."""
+    return any(connection.force_debug_cursor for connection in connections.all(initialized_only=True))
+
+
+def copy_request(request: dict[str, Any]) -> dict[str, Any]:
+    """Copy the arguments of a test client's ``request()``. Sending uses up the body, and adds to the headers."""
+    duplicate = dict(request)
+    for name in ("wsgi.input", "_body_file", "headers"):
+        if name in request:
+            duplicate[name] = deepcopy(request[name])
+    return duplicate

@@ -1,0 +1,4 @@
+"""The rehearsal: with IDEMPOTENCY_REHEARSE=1, the test clients send each write twice under one key.
+
+``sending`` repeats the requests, ``attempts`` says what became of them, and ``findings`` prints the list.
+"""

@@ -1,0 +1,105 @@
+"""What became of a request and its retry, by the signal ``counted`` and their responses."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from django.urls import Resolver404
+
+from ...conf import current
+from ...core.request_outcomes import RequestOutcome
+from ...core.scope import endpoint_name
+from ...http.layers import dotted_path
+from ...http.responses import REPLAYED
+from .findings import Result
+
+_CLAIMED = {RequestOutcome.NEW, RequestOutcome.TAKEOVER}
+
+_WHY_UNPROTECTED = {
+    RequestOutcome.ANONYMOUS: "its caller is anonymous",
+    RequestOutcome.LEFT_OUT: "protect() has left it out",
+    RequestOutcome.OBSERVED: "OBSERVE_ONLY is on",
+}
+
+
+@dataclass
+class Attempt:
+    """One send of a request. It ends with a response or an error."""
+
+    method: str
+    endpoint: str | None = None
+    outcomes: set[RequestOutcome] = field(default_factory=set)
+    response: Any = None
+    error: Exception | None = None
+
+    def add_outcome(self, endpoint: str, outcome: RequestOutcome) -> None:
+        # The @once functions that the view calls are counted too, under names without a method.
+        if endpoint.endswith(f":{self.method}"):
+            self.endpoint = self.endpoint or endpoint
+            self.outcomes.add(outcome)
+
+    @property
+    def has_claimed(self) -> bool:
+        return bool(self.outcomes & _CLAIMED)
+
+    @property
+    def has_failed(self) -> bool:
+        return self.error is not None or self.response.status_code >= 500
+
+    def describe(self) -> str:
+        """Return the status or the class of the error. Bodies and messages may hold secrets."""
+        if self.error is not None:
+            return type(self.error).__name__
+        return str(self.response.status_code)
+
+    def find_endpoint(self) -> str | None:
+        """Return the name of the endpoint, also of an unprotected one. None if no view has answered."""
+        if self.endpoint is not None or self.response is None:
+            return self.endpoint
+        try:
+            function = self.response.resolver_match.func
+        except Resolver404:
+            return None
+        view = getattr(function, "view_class", None) or getattr(function, "cls", function)
+        actions = getattr(function, "actions", None) or {}
+        return endpoint_name(dotted_path(view), actions.get(self.method.lower()), self.method)
+
+
+def judge_first(first: Attempt) -> tuple[Result, str] | None:
+    """Return the result if the first attempt decides it, or None if the request must be sent again."""
+    if RequestOutcome.REFUSED in first.outcomes:
+        return Result.REFUSED, f"{first.describe()} with a key"
+    if RequestOutcome.MISSING_KEY in first.outcomes:
+        return Result.NOT_TRIED, f"it does not read its key from the {current().HEADER} header"
+    if first.has_failed and (first.has_claimed or RequestOutcome.UNAVAILABLE in first.outcomes):
+        return Result.FAILED, f"{first.describe()} with a key"
+    if first.has_claimed and RequestOutcome.RELEASED not in first.outcomes:
+        return None
+    if first.has_failed or first.response.status_code >= 400 or RequestOutcome.RELEASED in first.outcomes:
+        return Result.NOT_TRIED, "no request succeeded"
+    return None
+
+
+def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:
+    statuses = f"{first.describe()}, then {retry.describe()}"
+    if not first.has_claimed and RequestOutcome.REPLAYED not in first.outcomes:
+        return Result.RAN_TWICE, f"{statuses}; {_explain_unprotected(first)}"
+    if retry.has_claimed:
+        return Result.RAN_TWICE, f"{statuses}; the retry had another caller or key"
+    if retry.describe() == first.describe() and REPLAYED in retry.response:
+        return Result.REPLAYED, ""
+    if retry.has_failed:
+        return Result.FAILED, statuses
+    if retry.outcomes.intersection(_WHY_UNPROTECTED):
+        return Result.RAN_TWICE, f"{statuses}; {_explain_unprotected(retry)}"
+    return Result.REFUSED, f"{statuses}; the retry did not get the first response"
+
+
+def _explain_unprotected(attempt: Attempt) -> str:
+    for outcome, reason in _WHY_UNPROTECTED.items():
+        if outcome in attempt.outcomes:
+            return reason
+    if attempt.method not in current().METHODS:
+        return f"{attempt.method} is not in METHODS"
+    return "it is not protected"

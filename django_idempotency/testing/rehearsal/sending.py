@@ -1,0 +1,147 @@
+"""Patch Django's test clients, so that each write has a key and is sent again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from contextvars import ContextVar
+from copy import copy, deepcopy
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+from asgiref.sync import async_to_sync, sync_to_async
+from django import test
+from django.core import mail
+from django.db import connections, transaction
+
+from ...core.contexts import contextmanager
+from ...core.policy import UNSAFE_METHODS
+from ...core.request_outcomes import RequestOutcome
+from ...internals.django.testing import atomic_of_test_case, copy_request, is_capturing_queries, within_test_environment
+from ...notices import noticed
+from ...signals import counted
+from ..clients import add_key_to_environ, add_key_to_scope
+from ..sending import RetrySafetyClient
+from .attempts import Attempt, judge_first, judge_retry
+from .findings import Finding, Result, add_finding, prepare_file
+
+_send = test.Client.request
+_send_async = test.AsyncClient.request
+
+_current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal", default=None)
+
+
+def start_rehearsal() -> None:
+    """Only the test clients are patched, so a server handles its requests as always."""
+    prepare_file()
+    counted.connect(_note_outcome)
+    noticed.connect(_note_warning)
+    test.Client.request = _rehearse  # type: ignore[method-assign,assignment]
+    test.AsyncClient.request = _rehearse_async  # type: ignore[method-assign,assignment]
+
+
+def _rehearse(client: test.Client, **environ: Any) -> Any:
+    first = Attempt(environ.get("REQUEST_METHOD", "GET"))
+    if not _is_rehearsed(client, first.method):
+        return _send(client, **environ)
+    send_again = None
+    if not is_capturing_queries():
+        environ = add_key_to_environ({**client.defaults, **environ})
+        send_again = partial(_send, _copy_client(client), **copy_request(environ))
+    with _observe(first):
+        first.response = _send(client, **environ)
+    return _finish(first, send_again)
+
+
+async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
+    first = Attempt(scope.get("method", "GET"))
+    if not _is_rehearsed(client, first.method):
+        return await _send_async(client, **scope)
+    send_again = None
+    if not await sync_to_async(is_capturing_queries)():
+        scope = add_key_to_scope(scope)
+        send_again = partial(async_to_sync(_send_async), _copy_client(client), **copy_request(scope))
+    with _observe(first):
+        first.response = await _send_async(client, **scope)
+    return await sync_to_async(_finish)(first, send_again)
+
+
+def _is_rehearsed(client: object, method: str) -> bool:
+    # Some projects use the test client in production, or in a view that runs a batch of requests.
+    if not within_test_environment() or _current_attempt.get() is not None:
+        return False
+    return method in UNSAFE_METHODS and not isinstance(client, RetrySafetyClient)
+
+
+def _copy_client(client: Any) -> Any:
+    """Return a client that never gets the cookies of the first response, as if that was lost."""
+    duplicate = copy(client)
+    duplicate.cookies = deepcopy(client.cookies)
+    return duplicate
+
+
+@contextmanager
+def _observe(attempt: Attempt) -> Iterator[None]:
+    token = _current_attempt.set(attempt)
+    try:
+        yield
+    except Exception as error:  # noqa: BLE001 - the test gets the error of the first attempt from _finish
+        attempt.error = error
+    finally:
+        _current_attempt.reset(token)
+
+
+def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
+    """Add the request to the list, and give the test what the first attempt returned or raised."""
+    endpoint = first.find_endpoint()
+    if endpoint is not None:
+        add_finding(Finding(endpoint, *_try_again(first, send_again)))
+    if first.error is not None:
+        raise first.error
+    return first.response
+
+
+def _try_again(first: Attempt, send_again: Callable[[], Any] | None) -> tuple[Result, str]:
+    if send_again is None:
+        return Result.NOT_TRIED, "its test counts or logs queries, and a key would add some"
+    decided = judge_first(first)
+    if decided is not None:
+        return decided
+    retry = Attempt(first.method)
+    with _observe(retry), _undo_effects():
+        retry.response = send_again()
+    return judge_retry(first, retry)
+
+
+@contextmanager
+def _undo_effects() -> Iterator[None]:
+    """Discard the rows and mails of a view that runs twice, so that its test goes on to its next requests."""
+    with ExitStack() as stack:
+        stack.enter_context(patch.object(mail, "outbox", [], create=True))
+        for connection in connections.all(initialized_only=True):
+            if _is_usable(connection):
+                stack.enter_context(atomic_of_test_case(connection.alias))
+                stack.callback(transaction.set_rollback, True, using=connection.alias)
+        yield
+
+
+def _is_usable(connection: Any) -> bool:
+    if connection.connection is None:
+        return False
+    try:
+        connection.cursor().close()
+    except (AssertionError, RuntimeError):  # Django and pytest-django deny the test this database.
+        return False
+    return True
+
+
+def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
+    attempt = _current_attempt.get()
+    if attempt is not None:
+        attempt.add_outcome(endpoint, outcome)
+
+
+def _note_warning(endpoint: str, message: str, **_: Any) -> None:
+    if within_test_environment():
+        add_finding(Finding(endpoint, Result.WARNED, message))
