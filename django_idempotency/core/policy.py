@@ -86,6 +86,7 @@ class IdempotencyPolicy:
     :param allow_anonymous: if a caller is not authenticated and the scope has no name for them, run the request
         unprotected instead of refusing it (403 anonymous-scope). In PHASED mode it is still refused, because its retry
         would call the other system again.
+    :param warn_of_secrets: log a warning if a response with a field such as ``token`` is stored in clear text.
     """
 
     required: bool | None = None
@@ -108,6 +109,7 @@ class IdempotencyPolicy:
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool | None = None
+    warn_of_secrets: bool | None = None
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
@@ -209,6 +211,7 @@ class ResolvedPolicy:
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool = False
+    warn_of_secrets: bool = True
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -374,4 +377,5 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "compact": boolean,
     "verify": _verifier,
     "allow_anonymous": boolean,
+    "warn_of_secrets": boolean,
 }

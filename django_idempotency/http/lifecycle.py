@@ -38,6 +38,7 @@ from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .special_cases import logins  # noqa: F401 - It listens for logins.
 from .special_cases.guests import delay_session_deletion, keep_former_name
+from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
 
 logger = logging.getLogger("django_idempotency")
@@ -70,7 +71,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     # Record.
     claim.before_rendering()
     response, result = render_and_classify(
-        plan, adapter.request, response, adapter.exception, session=adapter.session, represent=adapter.represent
+        plan, claim, adapter.request, response, adapter.exception, session=adapter.session, represent=adapter.represent
     )
 
     # Seal or release, and commit.
@@ -80,6 +81,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:
         return response
+    warn_if_secret(plan.endpoint, operation_response, claim)
     return adapter.put_result(response, build_response(operation_response, adapter.request))
 
 

@@ -18,7 +18,7 @@ from django.http.response import HttpResponseBase
 from django.utils.translation import get_language
 
 from ..awaiting import awaited
-from ..claims.claim import HandlerResult
+from ..claims.claim import Claim, HandlerResult
 from ..core.headers import PROCESSED, RAISED
 from ..core.outcome_rules import declared_status
 from ..core.states import RecordedResponse
@@ -27,6 +27,7 @@ from ..storage.errors import transient_cause
 from .plan import Plan
 from .responses import discard
 from .special_cases.forms import find_form_errors
+from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
 
 _EXCEPTION_STATUSES = {
@@ -44,6 +45,7 @@ watch_handlers()
 
 def render_and_classify(
     plan: Plan,
+    claim: Claim,
     request: HttpRequest,
     response: HttpResponseBase,
     exception: Exception | None,
@@ -79,6 +81,7 @@ def render_and_classify(
         if session and final.status_code < 500:  # as SessionMiddleware decides
             session.save_with_effect()
         recorded = plan.capture(represent(final) if represent else final, plan.policy)
+        warn_if_secret(plan.endpoint, recorded, claim)
         if view_statuses and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
         is_error_with_success_status = exception is not None and final.status_code < 400

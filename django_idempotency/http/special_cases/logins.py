@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import logging
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from django.contrib.auth.signals import user_logged_in
@@ -12,8 +11,7 @@ from django.dispatch import receiver
 from ...claims.claim import find_current_claim
 from ...core.policy import UNSAFE_METHODS
 from ...core.scope import endpoint_of
-
-logger = logging.getLogger("django_idempotency")
+from ...notices import warn_once
 
 
 @receiver(user_logged_in)
@@ -26,11 +24,10 @@ def _notice_login(**_: Any) -> None:
         claim = claim.outer
 
 
-@cache
 def _warn(endpoint: str) -> None:
-    logger.warning(
+    warn_once(
+        endpoint,
         "%s logs somebody in under an idempotency key. A retry gets no session cookie, so a client that loses the "
-        "response stays logged out. Leave this view unprotected, or log in by a request of its own. See "
-        "docs/how-to/scopes.md#logins.",
+        "response stays logged out. Leave this view unprotected, or log in by a request of its own.",
         endpoint,
     )

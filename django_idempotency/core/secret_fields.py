@@ -1,0 +1,83 @@
+"""Find a credential in a JSON body, by the name of its field."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+# Whole names, because "next_page_token" and a plain "key" are no secrets.
+_SNAKE_CASE_NAMES = (
+    "access_token",
+    "api_key",
+    "api_secret",
+    "api_token",
+    "auth_token",
+    "bearer_token",
+    "client_secret",
+    "id_token",
+    "jwt",
+    "password",
+    "private_key",
+    "refresh_token",
+    "secret",
+    "secret_access_key",
+    "secret_key",
+    "session_token",
+    "signing_secret",
+    "token",
+    "webhook_secret",
+)
+_NAMES = {name.replace("_", ""): name for name in _SNAKE_CASE_NAMES}
+
+_NAMES_OF_WEB_TOKENS = ("access", "refresh")
+"""Simple JWT uses these. They are common words, so the value decides."""
+
+_ABOUT_PAGES = {"continuation", "cursor", "next", "nextpage", "page", "pageinfo", "pagination", "paging", "previous"}
+_PARTS_OF_A_PAGE = {"results", "has_more", "hasMore", "page_size", "pageSize"}
+
+_SHORTEST_SECRET = 6
+_SENTENCE_OR_MASK = re.compile(r"\s|\*\*\*|•|…|\.\.\.|redacted", re.IGNORECASE)
+_PREFIXES_OF_SECRETS = ("-----BEGIN ", "Bearer ", "Token ")
+
+
+def find_secret_field(body: bytes) -> str | None:
+    """Return the name of a field that holds a credential, or None. It is a name from this module, in snake case."""
+    try:
+        return _search(json.loads(body))
+    except (ValueError, RecursionError):
+        return None
+
+
+def _search(value: object) -> str | None:
+    if isinstance(value, dict):
+        return _search_object(value)
+    if isinstance(value, list):
+        for item in value:
+            found = _search(item)
+            if found:
+                return found
+    return None
+
+
+def _search_object(fields: dict[str, Any]) -> str | None:
+    for spelling, value in fields.items():
+        name = spelling.lower().replace("_", "").replace("-", "")
+        if name in _ABOUT_PAGES:
+            continue
+        if name == "token" and not _PARTS_OF_A_PAGE.isdisjoint(fields):
+            continue
+        if name in _NAMES and _may_be_secret(value):
+            return _NAMES[name]
+        if name in _NAMES_OF_WEB_TOKENS and str(value).startswith("eyJ"):  # '{"' in Base64
+            return name
+        found = _search(value)
+        if found:
+            return found
+    return None
+
+
+def _may_be_secret(value: object) -> bool:
+    if not isinstance(value, str) or len(value) < _SHORTEST_SECRET:
+        return False
+    return value.startswith(_PREFIXES_OF_SECRETS) or not _SENTENCE_OR_MASK.search(value)

@@ -1,0 +1,46 @@
+"""Which fields of a response count as credentials."""
+
+import json
+
+import pytest
+
+from django_idempotency.core.secret_fields import find_secret_field
+
+VALUE = "9944b09199c62bcf9418ad846dd0e4bb"
+
+
+@pytest.mark.parametrize(
+    ("document", "field"),
+    [
+        ({"id": 1, "key": "4F9DAouzURLb", "user": {"id": 1}, "allowed_ips": [], "token": VALUE}, "token"),
+        ([{"token": None}, {"token": VALUE}], "token"),
+        ({"data": {"login": {"accessToken": f"Bearer {VALUE}"}}}, "access_token"),
+        ({"API-Key": VALUE}, "api_key"),
+        ({"refresh": "eyJhbGciOiJIUzI1NiJ9.e30.abc"}, "refresh"),
+        ({"results": [{"token": VALUE}]}, "token"),
+    ],
+)
+def test_a_credential_is_found_at_any_depth_and_in_any_spelling(document, field):
+    assert find_secret_field(json.dumps(document).encode()) == field
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"key": VALUE, "idempotency_key": VALUE, "public_key": VALUE},
+        {"next_page_token": VALUE, "nextToken": VALUE, "continuation_token": VALUE},
+        {"pagination": {"token": VALUE}},
+        {"results": [], "token": VALUE},
+        {"token": None, "secret": True, "password": "", "api_key": 12345678},
+        {"token": "USDC", "access": "read-only", "token_type": "bearer"},
+        {"password": "********", "api_key": "sk_live_...4242", "token": "It was revoked."},
+        {"note": json.dumps({"token": VALUE})},
+    ],
+)
+def test_pagination_tokens_plain_keys_and_masks_are_no_credentials(document):
+    assert find_secret_field(json.dumps(document).encode()) is None
+
+
+@pytest.mark.parametrize("body", [b"<p>token</p>", b"\xff\xfe\x00", b"[" * 100_000], ids=["page", "binary", "deep"])
+def test_a_body_that_is_not_json_has_no_secret_field(body):
+    assert find_secret_field(body) is None
