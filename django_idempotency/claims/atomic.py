@@ -28,11 +28,13 @@ from ..core.errors import (
 )
 from ..core.outcome_rules import Decision
 from ..core.request_outcomes import RequestOutcome
+from ..core.scope import endpoint_of
 from ..core.states import ClaimAnswer, Record, RecordedResponse, State, Verdict
 from ..failpoints import hit_failpoint, is_armed
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
+from ..notices import warn_once
 from ..storage import store_for
 from ..storage.errors import error_class, transient_cause
 from ..storage.round_trips import savepoint_on
@@ -51,6 +53,12 @@ _LEASE_OPTION = "its lease (lease=... or IDEMPOTENCY['LEASE'])"
 _CAUGHT_ERROR = (
     "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
     "own, and catch the error around the block"
+)
+
+_DURABLE_BLOCK = (
+    "%s cannot use atomic(durable=True): with a key, it runs in a transaction that also records its result. Remove "
+    "durable=True, and use transaction.on_commit() for what must follow the commit. If a part must commit by itself, "
+    "make it a phase of an operation (mode=PHASED)."
 )
 
 
@@ -72,6 +80,7 @@ class TransactionalClaim(Claim):
 
     def undo(self, error: BaseException | None = None) -> None:
         super().undo(error)
+        self._explain_durable_block(error)
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
         self.patches.is_ending = True  # The cursors of the view end with its writes.
@@ -87,6 +96,14 @@ class TransactionalClaim(Claim):
         # If a ROLLBACK fails, Django reconnects. The new connection lacks the project's settings, such as the tenant.
         if self.block.connection.connection is not driver and not self.health.closed_by_view:
             self.health.connection_lost = True
+
+    def _explain_durable_block(self, error: BaseException | None) -> None:
+        """Add the cause to Django's error, and log it too, because an exception handler may hide the error."""
+        if error is None or not db.is_nested_durable_error(error):
+            return
+        endpoint = endpoint_of(self.row.scope)
+        error.args = (f"{error} {_DURABLE_BLOCK % endpoint}",)
+        self.after_end.append(partial(warn_once, endpoint, _DURABLE_BLOCK, endpoint))
 
     def _update_health(self) -> None:
         for block in self.transactions.blocks.values():
@@ -130,6 +147,7 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
         """
         hit_failpoint("before_release")
+        self._explain_durable_block(error)
         if self.is_raw_driver_error(error):
             db.set_errors(self.connection, True)
         if error is not None:

@@ -39,6 +39,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..signals import report
 from ..storage import Store
+from ..storage.advisory_locks import LockKeeper
 from ..storage.connecting import connect_outside_transaction, repeat_if_broken
 from ..storage.errors import (
     find_first_failure,
@@ -151,6 +152,7 @@ class Claim:
         """The claim of the view or the function that has called this one."""
         self.health = TransactionHealth()
         self.patches = Patches()
+        self._lock_keepers: list[LockKeeper] = []
         self._handled_by_caller = sys.exc_info()[1]
 
     # Each mode defines these.
@@ -201,12 +203,24 @@ class Claim:
     # All modes share these.
 
     def guard_connections(self) -> None:
-        """Prevent reconnecting inside a transaction. Call this before claiming the key.
+        """Prevent reconnecting inside a transaction, and unlocking before its end. Call this before claiming the key.
 
         Some database backends silently reconnect when a query fails, which would lose the writes made so far.
         """
         for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
+            self._lock_keepers.append(LockKeeper(connection, self.row.scope))
+
+    def restore_connections(self, *, has_failed: bool) -> None:
+        """Undo ``guard_connections``. Call this after the transactions."""
+        self.patches.remove(has_failed=has_failed)
+        while self._lock_keepers:
+            self._lock_keepers.pop().stop()
+
+    def send_postponed_unlocks(self) -> None:
+        """Free the advisory locks that project code could not free in a broken transaction, after its rollback."""
+        for keeper in self._lock_keepers:
+            keeper.send_postponed()
 
     def record_setting_resets(self) -> None:
         """Record statements such as ``RESET ROLE`` from now on, so that they can be repeated after a rollback.
@@ -250,7 +264,7 @@ class Claim:
             else:
                 self.transactions.roll_back()
         finally:
-            self.patches.remove(has_failed=True)
+            self.restore_connections(has_failed=True)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Seal the response or release the key, and commit.
@@ -348,7 +362,7 @@ class Claim:
         finally:
             self.is_over = True
             current_claim.set(self.outer)
-            self.patches.remove(has_failed=bool(self.ended or raised))
+            self.restore_connections(has_failed=bool(self.ended or raised))
             if self._resets and (self.ended or raised):
                 self._resets.repeat()
             if self._reporter is not None:

@@ -128,7 +128,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         raise
     if replay is None:
         return attempt
-    attempt.patches.remove(has_failed=False)
+    attempt.restore_connections(has_failed=False)
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay

@@ -243,6 +243,7 @@ class PhasedClaim(CommittedClaim):
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
         finally:
+            self.send_postponed_unlocks()  # The operation may catch the error, and go on with a slow call.
             self._has_lost_connection |= driver not in (None, connection.connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:

@@ -269,7 +269,7 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
         run(claim, definition, is_retry=False)
     finally:
         claim.stop_renewal()
-        claim.patches.remove(has_failed=claim.sealed is None)
+        claim.restore_connections(has_failed=claim.sealed is None)
         current_claim.reset(outer)
     return SweepOutcome.FINISHED
 

@@ -26,6 +26,7 @@ from ..internals.psycopg import IN_ERROR, status_of
 from .base import COLUMNS, record_from
 from .errors import SERIALIZATION_FAILURE, is_cut_short, is_in_broken_transaction, sqlstate
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
+from .resets import ONLY_LOCAL_SETTINGS
 from .round_trips import execute_after
 from .standbys import PRIMARY, primaries
 
@@ -38,7 +39,8 @@ _DEADLOCK = "40P01"
 # A database that lacks the functions has another format, in which these statements could miss a record.
 # Settings with the name of this package stand in for variables, and end with the transaction.
 _PREPARE = f"""
-SELECT pg_backend_pid(), {PRIMARY}, current_setting('transaction_isolation'), 'idempotency_claim_v2'::regproc IS NULL,
+SELECT {ONLY_LOCAL_SETTINGS}
+    pg_backend_pid(), {PRIMARY}, current_setting('transaction_isolation'), 'idempotency_claim_v2'::regproc IS NULL,
     set_config('django_idempotency.found', 'no', true),
     set_config('django_idempotency.lock_timeout', current_setting('lock_timeout'), true),
     set_config('django_idempotency.constraint_exclusion', current_setting('constraint_exclusion'), true)

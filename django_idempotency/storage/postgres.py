@@ -31,7 +31,7 @@ from ..core.states import (
     Sealing,
     Verdict,
 )
-from ..internals.django.db import count_savepoints, supports_multiple_statements, wrappers_of
+from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
 from .base import NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
@@ -196,7 +196,7 @@ class PostgresStore:
     def _first_row(self, statement: str) -> Any:
         """Return the only row of a statement that may be the first of its transaction."""
         # Without arguments, because a cursor that binds them on the server takes only one statement.
-        return self._row(statement, None, may_begin=not wrappers_of(connections[self.alias]))
+        return self._row(statement, None, may_begin=not has_other_wrappers(connections[self.alias]))
 
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         arguments = (

@@ -20,6 +20,9 @@ from .transaction_state import execute_unwrapped
 
 logger = logging.getLogger("django_idempotency")
 
+ONLY_LOCAL_SETTINGS = "/* django_idempotency: local settings */"
+"""Marks SQL of this package whose settings all end with the transaction."""
+
 # A SET to a value is never repeated: the project may have rolled one back on purpose, and django-tenants remembers what
 # it has sent. It may have been meant as a reset, though, so its connection must not serve another request.
 _RESET = re.compile(
@@ -82,7 +85,7 @@ class Resets:
 
         if isinstance(sql, Composable):
             sql = sql.as_string(connection.connection)
-        if not isinstance(sql, str) or not _SETTING.search(sql) or "tcp_keepalives_idle" in sql:  # our own
+        if not isinstance(sql, str) or not _SETTING.search(sql) or ONLY_LOCAL_SETTINGS in sql:
             return
         statements = ClientCursor(connection.connection).mogrify(sql, params).strip().removesuffix(";").split(";")
         if all(map(_RESET.fullmatch, statements)):

@@ -51,16 +51,19 @@ class TestBlocksOfTheProject:
         assert_replays(site.send(), first)
         assert [each.memo for each in Transfer.objects.all()] == ["kept"]
 
-    def test_a_durable_block_in_the_view_is_refused_loudly(self, site):
+    @every_framework
+    def test_a_durable_block_in_the_view_is_refused_with_a_way_out(self, site, way, mode, caplog):
         def handle(call):
             with transaction.atomic(durable=True):
                 effect()
             return Reply()
 
-        site.add(viewset(Handling(handle, answers()), {}))
+        site.add(way(Handling(handle, handle, answers()), {"mode": mode}))
         site.client("ann").raise_request_exception = True
-        with pytest.raises(RuntimeError, match="durable"):
-            site.send()
+        for _ in range(2):
+            with pytest.raises(RuntimeError, match=r"cannot be nested.* with a key.* Remove durable=True"):
+                site.send()
+        assert sum("Remove durable=True" in message for message in caplog.messages) == 1
         assert (rows(), records()) == (0, 0)
         assert site.send().status_code == 201
 

@@ -129,6 +129,24 @@ def wrappers_of(connection: BaseDatabaseWrapper) -> list[Any]:
     return connection.execute_wrappers
 
 
+class TransparentWrapper:
+    """An execute wrapper that passes this package's own statements on unchanged, and adds none to them."""
+
+
+def has_other_wrappers(connection: BaseDatabaseWrapper) -> bool:
+    """Return ``True`` if the connection has an execute wrapper that is no :class:`TransparentWrapper`."""
+    for wrapper in connection.execute_wrappers:  # noqa: SIM110 - faster than any(), and each request asks repeatedly
+        if not isinstance(wrapper, TransparentWrapper):
+            return True
+    return False
+
+
+def is_nested_durable_error(error: BaseException) -> bool:
+    """Return ``True`` if Django has refused ``atomic(durable=True)``. That error has no class of its own."""
+    message = "A durable atomic block cannot be nested within another atomic block."
+    return type(error) is RuntimeError and str(error) == message
+
+
 def count_savepoints(connection: BaseDatabaseWrapper) -> int:
     """Return how many savepoints are open."""
     return sum(savepoint is not None for savepoint in connection.savepoint_ids)
@@ -141,5 +159,5 @@ def supports_multiple_statements(connection: BaseDatabaseWrapper) -> bool:
         # Only cursors that bind parameters on the client have this method. Others cannot send a second statement.
         and hasattr(getattr(connection.connection, "cursor_factory", None), "mogrify")
         # An execute wrapper, such as pghistory's, may add a statement whose result would be mistaken for ours.
-        and not connection.execute_wrappers
+        and not has_other_wrappers(connection)
     )

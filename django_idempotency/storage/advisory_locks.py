@@ -1,0 +1,147 @@
+"""Keep a project's advisory locks until the COMMIT, and release them after a rollback.
+
+Without a key, code that locks, writes and unlocks has committed before it unlocks. In the transaction of a claim it has
+not, so the next holder of the lock would miss its writes. And after a failed query, the unlock would fail too.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from django.db import Error as DatabaseFailure
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..core.scope import endpoint_of
+from ..internals.django import db
+from ..internals.psycopg import UNKNOWN, status_of
+from ..notices import warn_once
+from .errors import find_first_failure, is_temporary
+from .transaction_state import is_begun
+
+logger = logging.getLogger("django_idempotency")
+
+_UNLOCK = re.compile(r'\bpg_advisory_unlock(_shared|_all)?"?\s*\(', re.IGNORECASE)
+_ONLY_UNLOCK = re.compile(
+    r"\s* SELECT \s+ (pg_catalog\.)? pg_advisory_unlock\w* \s* \( [^;]* \) (\s+ AS \s+ \w+)? [\s;]*",
+    re.IGNORECASE | re.VERBOSE,
+)
+_COMMENT = re.compile(r"--[^\n]*|/\*.*?\*/", re.DOTALL)
+_MYSQL_UNLOCK = re.compile(r"\bRELEASE_(LOCK|ALL_LOCKS)\s*\(", re.IGNORECASE)
+
+# A session always gets a lock that it holds, even if others wait for it. Taking all of them saves parsing the unlock,
+# and prolongs nothing else: the others are either unlocked in this transaction too, or outlast it.
+# objsubid is 1 for a lock with one bigint, and 2 for a lock with two integers.
+_HOLD_UNTIL_COMMIT = """
+SELECT current_setting('transaction_isolation'), count(CASE
+    WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_try_advisory_xact_lock_shared(classid::int8 << 32 | objid::int8)
+    WHEN objsubid = 1 THEN pg_try_advisory_xact_lock(classid::int8 << 32 | objid::int8)
+    WHEN mode = 'ShareLock' THEN pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
+    ELSE pg_try_advisory_xact_lock(classid::int4, objid::int4)
+END) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
+"""
+
+_RELEASED_EARLY = (
+    "%s releases a lock of GET_LOCK() before the transaction of its key commits, so the next holder can miss its "
+    "writes. Lock a row with select_for_update() instead, or take the lock around the protected code."
+)
+_OLD_SNAPSHOT = (
+    "%s uses an advisory lock in the transaction of its key, which is REPEATABLE READ, so it can miss the writes of "
+    "the previous holder. Use READ COMMITTED, or take the lock around the protected code."
+)
+
+
+class LockKeeper(db.TransparentWrapper):
+    """Watches one connection for statements that unlock, from its creation until ``stop``."""
+
+    _warning: str | None = None
+
+    _is_stuck = False
+    """Whether an unlock has failed that cannot be sent again. Only the end of the session frees its lock."""
+
+    def __init__(self, connection: BaseDatabaseWrapper, scope: str) -> None:
+        self._connection: Any = connection
+        self._scope = scope
+        self._word = "release_" if connection.vendor == "mysql" else "advisory_unlock"
+        self._postponed: list[tuple[str, Any]] = []
+        # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
+        db.wrappers_of(connection).insert(0, self)
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        text = str(sql)  # That of psycopg's composed statements contains their SQL too.
+        # Each query passes here, and finding a word is much faster than a regular expression.
+        if self._word not in text.lower() or not self._connection.in_atomic_block:
+            return execute(sql, params, many, context)
+
+        if self._connection.vendor == "mysql" and _MYSQL_UNLOCK.search(text):
+            self._warning = _RELEASED_EARLY
+        elif self._connection.vendor == "postgresql" and _UNLOCK.search(text):
+            if not db.cannot_commit(self._connection):
+                self._hold_until_commit()
+            elif self._postpone(sql, params, many) and not _is_handling_temporary_error():
+                return None  # Its own error would replace the exception or the response of the project.
+        return execute(sql, params, many, context)
+
+    def stop(self) -> None:
+        """Call this after the transactions of the claim."""
+        wrappers = db.wrappers_of(self._connection)
+        if self in wrappers:
+            wrappers.remove(self)
+        self.send_postponed()
+        if self._is_stuck:
+            db.close_after_request(self._connection)  # A pool must not lend it again either.
+            if not self._connection.in_atomic_block:
+                self._connection.close()
+        if self._warning is not None:
+            endpoint = endpoint_of(self._scope)
+            warn_once(endpoint, self._warning, endpoint)
+
+    def send_postponed(self) -> None:
+        """Send the unlocks that a broken transaction could not run. Other locks of the connection stay."""
+        postponed, self._postponed = self._postponed, []
+        for sql, params in postponed:
+            if status_of(self._connection) in {None, UNKNOWN}:
+                return  # The locks have ended with the session.
+            try:
+                # Through the execute wrappers, because the transaction of an outer claim may still be open.
+                with self._connection.cursor() as cursor:
+                    cursor.execute(sql, params)
+            except DatabaseFailure:
+                self._is_stuck = True
+                logger.exception("An advisory lock could not be released, so its connection is closed.")
+
+    def _hold_until_commit(self) -> None:
+        connection = self._connection
+        if not is_begun(connection):
+            return  # Nothing is written yet.
+        try:
+            with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+                cursor.execute(_HOLD_UNTIL_COMMIT)
+                isolation, _ = cursor.fetchone()
+        except BaseException:
+            self._is_stuck = True  # The unlock is not sent.
+            raise
+        if isolation == "repeatable read":
+            self._warning = _OLD_SNAPSHOT
+
+    def _postpone(self, sql: Any, params: Any, many: bool) -> bool:
+        """Keep an unlock for later. Return ``False`` if it may do more, which must not run after a rollback."""
+        if hasattr(sql, "as_string"):
+            sql = sql.as_string(self._connection.connection)
+        if many or not _ONLY_UNLOCK.fullmatch(_COMMENT.sub(" ", str(sql))):
+            self._is_stuck = True
+            return False
+        self._postponed.append((sql, params))
+        return True
+
+
+def _is_handling_temporary_error() -> bool:
+    """Return ``True`` while an error such as a deadlock propagates.
+
+    A failed unlock is traced back to that error, and gives a 503. Reading the result of a skipped one would give a 500.
+    """
+    error = sys.exc_info()[1]
+    return isinstance(error, DatabaseFailure) and is_temporary(find_first_failure(error))
