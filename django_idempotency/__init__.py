@@ -7,7 +7,7 @@ from .core.policy import BodyCodec, IdempotencyPolicy
 from .core.states import IdempotencyMode
 from .core.value_types import register_type
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __path__.append(f"{__path__[0]}/compat/modules")  # the import paths of format 1
 

@@ -5,7 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.api.comparison import describe, find_breaks
-from tests.support.releases import FORMATS, ROOT, export
+from tests.support.releases import RELEASES, ROOT, export
 
 
 def compare_with(commit: str) -> None:
@@ -19,6 +19,6 @@ def compare_with(commit: str) -> None:
 
 
 if __name__ == "__main__":
-    # Format 1 had no reference to read its names from. tests/compat checks them.
-    for number in sorted(FORMATS.keys() - {1}):
-        compare_with(FORMATS[number])
+    # Before 0.1.0 there was no reference to read the names from. tests/compat checks them.
+    for commit in RELEASES.values():
+        compare_with(commit)

@@ -14,8 +14,10 @@ from collections import Counter
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+from tests.support.releases import LATEST_RELEASE
+
 from .cluster import PROGRAMS, Cluster
-from .deployment import OLD, Deployment
+from .deployment import Deployment
 from .processes import PATH, PATIENCE, Processes
 from .shop.traps import IN_TASKS, IN_VIEWS
 from .verdict import judge
@@ -41,11 +43,11 @@ class Schedule:
         print(f"{self.elapsed:5.0f} s  {text}", flush=True)
 
     def run(self, seconds):
-        self.say(f"both servers run {OLD[:8]}")
+        self.say(f"both servers run {LATEST_RELEASE[:8]}")
         self.disturb(IN_VIEWS, until=seconds * 0.1)
         self.shop.migrate("new")
         self.shop.start_sweeper("new")
-        self.shop.start_celery()
+        self.shop.start_celery("new")
         self.shop.start_web(0, "new")
         self.say("migrated, and one server is new")
         self.disturb(IN_VIEWS, until=seconds * 0.25)
@@ -91,6 +93,7 @@ def soak(folder, seconds, *, protected):
         cluster.start()
         shop.migrate("old")
         shop.start_sweeper("old")
+        shop.start_celery("old")
         shop.start_web(0, "old")
         shop.start_web(1, "old")
         clients = stack.enter_context(closing(Clients(cluster.front, folder)))
@@ -102,6 +105,7 @@ def soak(folder, seconds, *, protected):
             clients.repeat_all()
         wait_for_receipts(cluster, PATIENCE if protected else 10)
         effects = cluster.query("SELECT intent, kind, id::text FROM shop_effect")
+        releases = cluster.query("SELECT DISTINCT release FROM shop_effect")
     responses = clients.log.read()
     verdict = judge(responses, bank.log.read(), effects, clients.given_up)
     kinds = Counter(kind for _, kind, _ in effects)
@@ -111,12 +115,12 @@ def soak(folder, seconds, *, protected):
             print(f"{name}, for example:", *sorted(intents)[:3])
     print(
         f"\nIn {took / 60:.0f} minutes, clients sent {len({intent for intent, _, _ in responses}):,} intents in "
-        f"{len(responses):,} requests, and Celery wrote {kinds['receipt by task']:,} receipts.\n"
+        f"{len(responses):,} requests, and Celery wrote {kinds['receipt']:,} receipts.\n"
         f"Killed: {', '.join(f'{name} ({count})' for name, count in schedule.killed.most_common())}.\n"
         f"Intents: {', '.join(f'{len(intents):,} {name}' for name, intents in verdict.items())}."
     )
-    assert kinds["receipt"], "the old release booked nothing"
-    assert kinds["receipt by task"], "the new release booked nothing"
+    assert ("old",) in releases, "the old release booked nothing"
+    assert ("new",) in releases, "the new release booked nothing"
     return not any(verdict.values())
 
 

@@ -3,11 +3,9 @@
 import shutil
 import sys
 
-from tests.support.releases import FORMATS, ROOT, export
+from tests.support.releases import LATEST_RELEASE, ROOT, export
 
 from .processes import ask
-
-OLD = FORMATS[2]
 
 
 class Deployment:
@@ -17,7 +15,7 @@ class Deployment:
         folder = self.processes.folder
         self.traps = folder / "traps"
         self.traps.mkdir()
-        export(OLD, folder / "old")
+        export(LATEST_RELEASE, folder / "old")
         # Copies, so that you can go on editing during a long run.
         shutil.copytree(ROOT / "django_idempotency", folder / "new/django_idempotency")
         shutil.copytree(ROOT / "tests/soak/shop", folder / "shop")
@@ -44,8 +42,8 @@ class Deployment:
     def start_sweeper(self, release):
         self.replace("sweeper", release, "django idempotency sweep --forever --interval=2")
 
-    def start_celery(self):
-        self.replace("celery", "new", "celery -A shop.loaded worker -c 2 --without-mingle --without-gossip")
+    def start_celery(self, release):
+        self.replace("celery", release, "celery -A shop.loaded worker -c 2 --without-mingle --without-gossip")
 
     def start_web(self, number, release):
         port = self.cluster.web[number]

@@ -18,7 +18,7 @@ def judge(responses, charges, effects, given_up):
     for intent, charge in charges:
         made[intent, "charge"].append(charge)
     for intent, kind, effect in effects:
-        made[intent, kind.removesuffix(" by task")].append(effect)
+        made[intent, kind].append(effect)
 
     def is_kept(intent, status, body):
         return (

@@ -6,11 +6,20 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 
-# For each format of the stored data, a released commit that writes it.
+# Oldest first. Programs that were written against any of them must keep working.
+RELEASES = {
+    "0.1.0": "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
+    "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
+    "0.3.0": "6568860e77193f0d6f6d1dc08038a52d6f726518",
+}
+LATEST_RELEASE = list(RELEASES.values())[-1]
+
+# For each format of the stored data, a commit that writes it. Several releases may share a format.
 FORMATS = {
     1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",
-    2: "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
-    3: "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
+    2: RELEASES["0.1.0"],
+    3: RELEASES["0.2.0"],
+    4: RELEASES["0.3.0"],
 }
 
 

@@ -5,7 +5,7 @@ import pytest
 from tests.soak.verdict import judge
 
 PAID = ("a", 201, '{"booking": "b1", "charge": "c1"}')
-BOOKING, RECEIPT = ("a", "booking", "b1"), ("a", "receipt by task", "r1")
+BOOKING, RECEIPT = ("a", "booking", "b1"), ("a", "receipt", "r1")
 KEPT = {
     "responses": [("a", 0, ""), ("a", 503, ""), ("a", 409, ""), PAID, PAID],
     "charges": [("a", "c1")],

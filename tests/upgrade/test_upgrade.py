@@ -289,10 +289,11 @@ def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
 
 
 @pytest.mark.full
-def test_an_operation_that_format_3_has_encrypted_is_finished(release, folder, monkeypatch):
+@pytest.mark.parametrize("number", [3, 4])
+def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, folder, monkeypatch, number):
     monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     case = cases.request("secret", "/drf/phased/")
-    with scratch_database(folder) as database, running(release(3), database, folder) as old:
+    with scratch_database(folder) as database, running(release(number), database, folder) as old:
         old.ask("install")
         old.ask("post_and_die", step="capture", **case)
         with running(ROOT, database, folder) as new:
@@ -303,12 +304,29 @@ def test_an_operation_that_format_3_has_encrypted_is_finished(release, folder, m
             assert old.ask("post", **case) == replay_of(answer)
 
 
+@pytest.mark.parametrize("rolling", ["from_format_2", "from_format_3"], indirect=True)
 def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     call = {"function": "busy_bank", "intent": "busy"}
     assert rolling.new.ask("call", **call) == {"refused": "outcome-unknown"}
     rolling.new.ask("age_claims")
     assert (rolling.old.ask("call", **call), runs(rolling.new, "busy")) == ({"refused": StoreUnavailable.slug}, 1)
     assert "returned" in rolling.new.ask("call", **call)
+
+
+@pytest.mark.parametrize("rolling", ["from_format_4"], indirect=True)
+def test_format_4_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
+    first, second, key = pair
+    call = {"function": "busy_bank", "intent": key}
+    assert first.ask("call", **call) == {"refused": "outcome-unknown"}
+    first.ask("age_claims")
+    assert "returned" in second.ask("call", **call)
+
+
+@pytest.mark.parametrize("rolling", ["from_format_4"], indirect=True)
+def test_format_4_and_new_sweepers_send_each_others_staged_tasks(pair):
+    first, second, _ = pair
+    first.ask("stage_task", text="first")
+    assert second.ask("send_tasks") == {"sent": ["[['first'], {'amount': Decimal('0.30')}]"], "kept": 0}
 
 
 def test_a_task_that_format_3_has_staged_is_sent(from_format_3):

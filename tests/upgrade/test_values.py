@@ -1,4 +1,4 @@
-"""Values between workers of format 3 and today's, which also have more classes registered."""
+"""Values between workers of earlier formats and today's, which also have more classes registered."""
 
 import json
 import os
@@ -17,13 +17,13 @@ pytestmark = pytest.mark.full
 
 @pytest.fixture
 def run(release, folder):
-    def run(version, *, writer):
+    def run(version, *, writer, old_format=3):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")} | {
-            "PYTHONPATH": str(ROOT if version == "new" else release(3)),
+            "PYTHONPATH": str(ROOT if version == "new" else release(old_format)),
             "DJANGO_SETTINGS_MODULE": "shop.settings",
             "SHOP_DATABASE": json.dumps(database),
         }
-        command = [sys.executable, "-m", "shop.values", version, writer]
+        command = [sys.executable, "-m", "shop.values", version, writer, str(old_format)]
         return json.loads(subprocess.check_output(command, cwd=Path(__file__).parent, env=environment))
 
     with scratch_database(folder) as database:
@@ -33,6 +33,14 @@ def run(release, folder):
 def test_the_values_keys_and_fingerprints_of_format_3_still_hold(run):
     old, new = run("old", writer="old"), run("new", writer="old")
     assert old["results"]["classes"] == "['declined', {'content': [Decimal('1.50')]}]"
+    assert new["results"] == new["steps"] == old["results"]
+    assert new["runs"] == [f"operation {name}" for name in old["steps"]]
+
+
+def test_the_values_keys_and_fingerprints_of_format_4_still_hold(run):
+    old = run("old", writer="old", old_format=4)
+    new = run("new", writer="old", old_format=4)
+    assert old["results"]["keys"] == "{17: 2}"
     assert new["results"] == new["steps"] == old["results"]
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
 

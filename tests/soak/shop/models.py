@@ -9,6 +9,7 @@ class Effect(models.Model):
     id = models.UUIDField(primary_key=True, default=uuid4)
     intent = models.TextField()
     kind = models.TextField()
+    release = models.TextField(default="")
 
     def __str__(self):
         return f"{self.kind} of {self.intent}"

@@ -6,6 +6,7 @@ from django.conf import settings
 from django.db import transaction
 
 from django_idempotency.operations import operation
+from django_idempotency.outbox import stage
 
 from .models import Effect
 from .tasks import send_receipt
@@ -28,14 +29,10 @@ def charge(intent, key):
 
 
 def book(intent, charged=None):
-    booking = Effect.objects.create(intent=intent, kind="booking")
+    booking = Effect.objects.create(intent=intent, kind="booking", release=settings.RELEASE)
     # Registered first, so that the worker dies before it sends the task.
     transaction.on_commit(lambda: pass_trap("after COMMIT"))
-    if settings.RELEASE == "old":
-        Effect.objects.create(intent=intent, kind="receipt")
-    elif settings.PROTECTED:
-        from django_idempotency.outbox import stage
-
+    if settings.PROTECTED:
         stage(send_receipt, intent)
     else:
         transaction.on_commit(lambda: send_receipt.delay(intent, None))

@@ -7,7 +7,7 @@ BANK = os.environ["SOAK_BANK"]
 BROKER = os.environ["SOAK_BROKER"]
 PROTECTED = os.environ["SOAK_PROTECTED"] == "True"
 TRAPS = Path(os.environ["SOAK_TRAPS"])
-RELEASE = "new" if find_spec("django_idempotency.outbox") else "old"
+RELEASE = Path(find_spec("django_idempotency").origin).parents[1].name  # "old" or "new"
 
 SECRET_KEY = "signs nothing"
 ALLOWED_HOSTS = ["127.0.0.1"]

@@ -17,6 +17,6 @@ protect = once(key="{staged_id}") if settings.PROTECTED else transaction.atomic
 @app.task(base=IdempotentTask if settings.PROTECTED else Task)
 @protect
 def send_receipt(intent, staged_id):
-    Effect.objects.create(intent=intent, kind="receipt by task")
+    Effect.objects.create(intent=intent, kind="receipt")
     pass_trap("before a task's COMMIT")
     transaction.on_commit(lambda: pass_trap("after a task's COMMIT"))

@@ -48,7 +48,8 @@ if find_spec("djmoney"):
     NEW["money"] = Money("1.50", "EUR")
 VALUES = SHARED | CHANGED | NEW
 
-version, writer = sys.argv[1:]
+version, writer = sys.argv[1:3]
+old_knows_all_values = int(sys.argv[3]) >= 4
 runs = []
 
 
@@ -82,12 +83,12 @@ def attempt(function, name):
 
 
 register_type(Fee, "shop.fee", encode=lambda fee: fee.cents, decode=Fee)
-if version == "new":
+if version == "new" or old_knows_all_values:
     for cls in (Verdict, Line, Box):
         register_type(cls, f"shop.{cls.__name__}")
 call_command("migrate", verbosity=0)
 age_claims()
-names = VALUES if writer == "new" else SHARED | CHANGED
+names = VALUES if writer == "new" or old_knows_all_values else SHARED | CHANGED
 take(writer, SHARED | CHANGED)
 report = {
     "results": {name: attempt(give, name) for name in names},
