@@ -37,7 +37,7 @@ class APIClient(Client, rest_framework_test.APIClient):
 
 def add_key_to_environ(environ: dict[str, Any]) -> dict[str, Any]:
     """Return the WSGI request with a new key, unless the test has set its own."""
-    return {name_in_meta(current().HEADER): _make_key(), **environ}
+    return {name_in_meta(current().HEADER): str(uuid4()), **environ}
 
 
 def add_key_to_scope(scope: dict[str, Any]) -> dict[str, Any]:
@@ -47,10 +47,4 @@ def add_key_to_scope(scope: dict[str, Any]) -> dict[str, Any]:
     given = {each.replace(b"_", b"-") for each, _ in headers}  # The first releases of Django 5.2 write underscores.
     if name in given:
         return scope
-    return {**scope, "headers": [*headers, (name, _make_key().encode())]}
-
-
-def _make_key() -> str:
-    if current().STRICT_KEYS:
-        return f'"{uuid4()}"'
-    return str(uuid4())
+    return {**scope, "headers": [*headers, (name, str(uuid4()).encode())]}

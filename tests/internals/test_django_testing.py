@@ -1,6 +1,8 @@
+import pytest
+from django.test import AsyncRequestFactory, RequestFactory
 from django.test.utils import setup_test_environment, teardown_test_environment
 
-from django_idempotency.internals.django.testing import within_test_environment
+from django_idempotency.internals.django.testing import copy_request, is_capturing_queries, within_test_environment
 
 
 def test_the_test_environment_is_recognised_until_it_is_torn_down():
@@ -10,3 +12,19 @@ def test_the_test_environment_is_recognised_until_it_is_torn_down():
         assert not within_test_environment()
     finally:
         setup_test_environment(debug=False)
+
+
+def test_a_block_that_counts_queries_is_recognised(db, django_assert_num_queries):
+    with django_assert_num_queries(0):
+        assert is_capturing_queries()
+    assert not is_capturing_queries()
+
+
+@pytest.mark.parametrize("factory", [RequestFactory, AsyncRequestFactory])
+def test_a_copied_request_has_its_own_body(factory):
+    class Twice(factory):
+        def request(self, **request):
+            duplicate = copy_request(request)
+            return super().request(**request).body, super().request(**duplicate).body
+
+    assert Twice().post("/", "invoice", "text/plain") == (b"invoice", b"invoice")
