@@ -10,14 +10,15 @@ class IdempotencyConfig(AppConfig):
     def ready(self) -> None:
         import logging
         import os
-        from contextlib import suppress
 
         from django.db.models.signals import post_migrate, pre_save
 
         # Importing the checks registers them, and importing what counts lets it listen.
         from . import checks, failpoints  # noqa: F401
         from .conf import current, problems
+        from .internals.django.handlers import watch_handlers
         from .monitoring import counting  # noqa: F401
+        from .outbox.early_tasks import watch_queues
         from .retention import coverage
         from .storage import layouts
 
@@ -29,8 +30,8 @@ class IdempotencyConfig(AppConfig):
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
         pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
-        with suppress(ModuleNotFoundError):  # Celery is an extra.
-            from .checks import early_tasks  # noqa: F401
+        watch_handlers()
+        watch_queues()
         # Faults of the settings are for the system check to report, with their hints.
         if not problems():
             if current().FAILPOINTS_ENABLED:

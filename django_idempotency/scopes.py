@@ -240,6 +240,29 @@ def caller_of(request: Any) -> str | None:
     return by_user(request)
 
 
+def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
+    """Return the scope that would suit a refused caller, as the end of a sentence. It quotes nothing of the request."""
+    if by_credential(request):
+        return "django_idempotency.scopes.by_credential, unless callers share or renew their API keys"
+    if is_authenticated(request):
+        return "a function that returns a permanent id of the user"
+    credential = None
+    if not would_authenticate(request, "auth"):
+        credential = getattr(request, "auth", None) or getattr(request, "access_token", None)
+    if credential:
+        return (
+            "a function that returns the id of the client, which outlasts its tokens. With django-oauth-toolkit, that "
+            "is the token's application_id, and in a JSON Web Token the claim 'sub'"
+        )
+    advice = (
+        "django_idempotency.scopes.by_user_or_session for visitors, or to a function that returns the id of the "
+        "verified API key or client"
+    )
+    if may_run_unprotected:
+        advice += ". To serve anonymous callers without protection, set allow_anonymous=True"
+    return advice
+
+
 def _is_renewed(credential: Any) -> bool:
     """Return ``True`` for a session, a JSON Web Token and none at all, which only say who the user is now."""
     if isinstance(credential, str | bytes) and _is_web_token(force_str(credential, "latin-1")):

@@ -26,7 +26,8 @@ from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
 from ..internals.django.requests import parsed_form
 from ..keys import FORM_FIELD
-from ..scopes import GUEST_NAME, by_user, caller_of, is_authenticated
+from ..notices import warn_once
+from ..scopes import GENERIC, GUEST_NAME, advise_scope, by_user, caller_of, is_authenticated
 from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
@@ -77,6 +78,9 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
         found = found or _accept_without_key(plan, reader.request)
     except IdempotencyError as error:
         logger.info("A request to %s is refused: %s.", plan.endpoint, error.slug)
+        # Any other scope was chosen with such callers in mind, and refuses them on purpose.
+        if isinstance(error, AnonymousScope) and plan.policy.scope in GENERIC:
+            _warn_of_unnamed_caller(plan, reader)
         if outcome := outcome_of(error):
             report(outcome, plan.endpoint)
         raise
@@ -121,6 +125,17 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         raise
 
 
+def _warn_of_unnamed_caller(plan: Plan, reader: Reader) -> None:
+    advice = advise_scope(reader.view_request, may_run_unprotected=plan.policy.mode is not IdempotencyMode.PHASED)
+    warn_once(
+        plan.endpoint,
+        "%s answers a request with an idempotency key with 403, because its scope has no name for the caller. In the "
+        "policy or in IDEMPOTENCY['SCOPE'], set the scope to %s.",
+        plan.endpoint,
+        advice,
+    )
+
+
 def _may_run_anonymously(policy: ResolvedPolicy, reader: Reader, principal: str | None) -> bool:
     # A client that sends a key repeats its request after a time-out, and each attempt would begin another operation.
     is_unnamed = not principal or names_nobody(principal)
@@ -131,7 +146,8 @@ def _accept_without_key(plan: Plan, request: HttpRequest) -> RequestOutcome:
     """:raises MissingKey: the policy requires a key."""
     form = parsed_form(request)  # Only if something has parsed it, as Django's protection against CSRF does.
     if plan.policy.key is None and isinstance(form, Mapping) and FORM_FIELD in form:
-        logger.warning("A request to %s has a key in its form, which is not read: set key=from_form.", plan.endpoint)
+        warning = "A request to %s has a key in its form, which is not read: set key=from_form."
+        warn_once(plan.endpoint, warning, plan.endpoint)
     if plan.policy.required:
         raise MissingKey(place_of_key(plan.policy.key))
     return RequestOutcome.MISSING_KEY

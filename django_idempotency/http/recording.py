@@ -22,7 +22,7 @@ from ..claims.claim import Claim, HandlerResult
 from ..core.headers import PROCESSED, RAISED
 from ..core.outcome_rules import declared_status
 from ..core.states import RecordedResponse
-from ..internals.django.handlers import skip_template_hooks, template_hooks_of, watch_handlers
+from ..internals.django.handlers import skip_template_hooks, template_hooks_of
 from ..storage.errors import transient_cause
 from .plan import Plan
 from .responses import discard
@@ -38,9 +38,6 @@ _EXCEPTION_STATUSES = {
     BadRequest: 400,
 }
 """Django's own exceptions, which a project may render as it likes."""
-
-# The system checks import this module while Django starts, which is before any handler loads its middleware.
-watch_handlers()
 
 
 def render_and_classify(

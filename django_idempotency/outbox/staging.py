@@ -16,6 +16,7 @@ from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
 from ..storage import staged_tasks
+from .early_tasks import is_staging
 from .queues import pack
 from .sending import Patience, send_committed
 from .tenants import pack_schemas
@@ -30,7 +31,11 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     :raises TransactionManagementError: the task would not share the transaction of its effect.
     """
     alias, staged_id = _choose_database(), uuid4()
-    kind, name, call = pack(task, args, kwargs, str(staged_id))
+    before = is_staging.set(True)
+    try:
+        kind, name, call = pack(task, args, kwargs, str(staged_id))
+    finally:
+        is_staging.reset(before)
     message = pack_schemas() + b"\n" + call
     row = StagedTask(id=staged_id, kind=kind, name=name, message=encrypt(message, bound_to=str(staged_id)))
     staged_tasks.add(alias, row)

@@ -7,7 +7,7 @@ would lack what the real ones have noted about the request. A handler without su
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import wraps
+from functools import cache, wraps
 from typing import Any
 
 from asgiref.sync import SyncToAsync, iscoroutinefunction
@@ -31,6 +31,7 @@ def skips_template_hooks(response: object) -> bool:
     return getattr(response, _SKIPS, False)
 
 
+@cache  # Django calls ready() again when a test changes INSTALLED_APPS.
 def watch_handlers() -> None:
     """Prepare each handler that loads its middleware from now on."""
     load = BaseHandler.load_middleware

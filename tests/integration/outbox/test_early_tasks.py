@@ -11,6 +11,7 @@ from django.http import HttpResponse
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
+from django_idempotency.outbox import stage
 
 
 @pytest.fixture
@@ -85,3 +86,10 @@ def test_a_task_that_waits_for_the_commit_is_not_logged(warnings_after, receipt)
 def test_a_task_is_not_logged_where_the_view_has_no_transaction(warnings_after, receipt):
     """That of a TestCase does not count."""
     assert warnings_after(receipt.delay, IdempotencyMode.PHASED, status=400) == []
+
+
+@pytest.mark.django_db
+def test_a_staged_task_is_not_logged_but_a_delayed_one_after_it_is(warnings_after, receipt, monkeypatch):
+    monkeypatch.setitem(globals(), "send_receipt", receipt)  # where a sweeper looks for it
+    assert warnings_after(lambda: stage(receipt)) == []
+    assert len(warnings_after(lambda: (stage(receipt), receipt.delay()))) == 1
