@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..http.layers import layers_of
+from ..http.layers import layers_of, wraps_another
 from ..internals.django.decorators import decorators_in
 from ..internals.python import defining_module
+from ..internals.tracers import TRACERS
 
 _HARMLESS = (
     "contextlib",  # atomic()
@@ -16,13 +17,16 @@ _HARMLESS = (
     "drf_spectacular.",
     "ninja.",
     "rest_framework.",
+    *TRACERS,
 )
 """The decorators of these modules check no access."""
 
 
 def has_unknown_decorator(handler: Any) -> bool:
     """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
-    wrappers = [layer for layer in layers_of(handler) if len([*layers_of(layer)]) > 1]
-    modules = [getattr(each, "__module__", "") for layer in wrappers for each in decorators_in(layer)]
-    modules += [defining_module(layer) for layer in wrappers if not decorators_in(layer)]
-    return any(not module.startswith(_HARMLESS) for module in modules)
+    for layer in filter(wraps_another, layers_of(handler)):
+        listed = [getattr(each, "__module__", "") for each in decorators_in(layer)]
+        modules = listed or [defining_module(layer)]
+        if not all(module.startswith(_HARMLESS) for module in modules):
+            return True
+    return False

@@ -13,7 +13,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 
 from ..core.policy import SAFE_METHODS
-from ..internals.python import calls_super, closure_of
+from ..internals.python import calls_super, closure_of, wrapper_of
 
 # Their responses are never replayed, so a view that is only for one of these may check access.
 _SAFE_NAMES = {*SAFE_METHODS, *map(str.lower, SAFE_METHODS)}
@@ -37,6 +37,11 @@ def reachable_from(view: Any) -> Iterator[Any]:
         yield layer
         for choice in _choices_of(layer):
             yield from layers_of(choice)
+
+
+def wraps_another(layer: Any) -> bool:
+    """Return ``True`` if there is a layer inside this one, ``False`` otherwise."""
+    return any(each is not layer and _may_be_view(each) for each in _references_of(layer))
 
 
 def is_dummy(view: Any) -> bool:
@@ -71,12 +76,14 @@ def dotted_path(view: Any) -> str:
 
 
 def _references_of(layer: Any) -> list[Any]:
+    if type(layer) is not FunctionType and wrapper_of(layer) is not None:
+        return [layer.__wrapped__]
     if isinstance(layer, partial):
         return [layer.func, own_attribute(layer, "__wrapped__")]
     if isinstance(layer, MethodType | staticmethod):
         return [layer.__func__]
     if isinstance(layer, FunctionType):
-        # Not own_attribute(): a proxy of wrapt passes for a function, and has the __dict__ of the one that it wraps.
+        # Not own_attribute(): a proxy passes for a function, and has the __dict__ of the one that it wraps.
         return [getattr(layer, "__wrapped__", None), *_read_closure(layer)]
     if isinstance(layer, type):
         return []

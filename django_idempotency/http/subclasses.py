@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from abc import ABCMeta
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import update_wrapper
 from typing import Any, Generic
 
 from django.views.decorators.csrf import csrf_exempt
 
 from ..internals.python import defining_module
+from ..internals.tracers import is_tracer, strip_tracers, trace_like
 
 
 def build_subclass(cls: type, *mixins: type, **attributes: Any) -> type[Any]:
@@ -37,13 +38,35 @@ def is_decorated(view: Any, cls: type) -> bool:
 
 
 def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
-    """Return a view of ``subclass`` with the arguments and attributes of ``view``, which is one of ``cls``."""
+    """Return a view of ``subclass`` with the arguments, attributes and spans of ``view``, which is one of ``cls``."""
     plain, rebuilt = _repeat_as_view(view, cls), _repeat_as_view(view, subclass)
     # Only what the subclass changes. A decorator may have changed other attributes, such as login_required.
     own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
-    update_wrapper(rebuilt, view)
+    # On a proxy, setting __wrapped__ would make it call the unprotected view.
+    update_wrapper(strip_tracers(rebuilt), view)
     vars(rebuilt).update(own)
+    for tracer in reversed(_find_added_tracers(view, plain)):
+        rebuilt = trace_like(tracer, rebuilt)
     return rebuilt
+
+
+def _find_added_tracers(view: Any, plain: Any) -> list[Any]:
+    """Return the tracers around ``view``, outermost first, without those that each call of ``as_view()`` adds."""
+    tracers = _find_tracers(view)
+    added = len(tracers) - len(_find_tracers(plain))
+    return tracers[:added]
+
+
+def _find_tracers(view: Any) -> list[Any]:
+    # The __wrapped__ of a viewset leads on to its dispatch(), whose tracers a subclass inherits.
+    layers = [each for each in _unwrap_stepwise(view) if hasattr(each, "view_class") or hasattr(each, "cls")]
+    return list(filter(is_tracer, layers))
+
+
+def _unwrap_stepwise(view: Any) -> Iterator[Any]:
+    while view is not None:
+        yield view
+        view = getattr(view, "__wrapped__", None)
 
 
 def _repeat_as_view(view: Any, cls: Any) -> Any:
@@ -55,9 +78,10 @@ def _repeat_as_view(view: Any, cls: Any) -> Any:
 def _find_code(view: Any) -> list[Any]:
     """Return the code of a view and of all functions that it wraps. It is equal for views with the same decorators."""
     found = []
-    while view is not None:
-        if defining_module(view) != csrf_exempt.__module__:  # It only sets an attribute, which is copied.
-            # The type too: a decorator class may pass on the attributes of its view.
-            found.append((type(view), getattr(view, "__code__", None)))
-        view = getattr(view, "__wrapped__", None)
+    for layer in _unwrap_stepwise(view):
+        # rebuild_view() keeps the spans of tracers, and the attribute that csrf_exempt sets.
+        if is_tracer(layer) or defining_module(layer) == csrf_exempt.__module__:
+            continue
+        # The type too: a decorator class may pass on the attributes of its view.
+        found.append((type(layer), defining_module(layer), getattr(layer, "__code__", None)))
     return found

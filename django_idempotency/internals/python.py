@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dis
 from collections.abc import Collection, Iterable, Iterator
-from inspect import currentframe
+from inspect import currentframe, unwrap
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -27,7 +27,21 @@ def closure_of(function: Any) -> dict[str, Any]:
 
 def defining_module(layer: Any) -> str:
     """Return where the code of a callable stands. ``functools.wraps`` overwrites ``__module__``."""
-    return layer.__globals__.get("__name__", "") if isinstance(layer, FunctionType) else type(layer).__module__
+    if type(layer) is FunctionType:
+        return str(layer.__globals__.get("__name__", ""))
+    wrapper = wrapper_of(layer)
+    if wrapper is not None:
+        return defining_module(unwrap(wrapper))
+    return str(type(layer).__module__)  # The class of a proxy may have a property there.
+
+
+def wrapper_of(layer: Any) -> Any:
+    """Return the function that a proxy of wrapt calls, or None. The proxy itself passes for what it wraps."""
+    try:
+        # getattr() would also find that of an inner proxy.
+        return object.__getattribute__(layer, "_self_wrapper")
+    except AttributeError:
+        return None
 
 
 def codes_of(values: Iterable[Any]) -> Iterator[CodeType]:

@@ -9,29 +9,27 @@ from typing import Any, overload
 
 from django.core.exceptions import ImproperlyConfigured
 from django.urls import URLPattern, URLResolver
-from django.views import View
 
 from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
 from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import layers_of
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
+from .left_out import KeyWatcher, refuse_left_out
+from .logins import is_login
 from .views import ViewProtector
 
 Exclusion = str | Callable[..., Any]
 Included = tuple[Any, str | None, str | None]
 
-_LOGINS = (
-    "django.contrib.auth.views",
-    "knox.views",
-    "rest_framework.authtoken.views",
-    "rest_framework_simplejwt.views",
-)
-"""A replay of these views would lack its session cookie, or their records would hold tokens."""
-
 
 @overload
 def protect(
-    urls: Included, policy: IdempotencyPolicy | None = None, *, exclude: Iterable[Exclusion] = (), **fields: Any
+    urls: Included,
+    policy: IdempotencyPolicy | None = None,
+    *,
+    exclude: Iterable[Exclusion] = (),
+    strict: bool = False,
+    **fields: Any,
 ) -> Included: ...
 
 
@@ -41,23 +39,30 @@ def protect(
     policy: IdempotencyPolicy | None = None,
     *,
     exclude: Iterable[Exclusion] = (),
+    strict: bool = False,
     **fields: Any,
 ) -> list[Pattern]: ...
 
 
 def protect(
-    urls: Any, policy: IdempotencyPolicy | None = None, *, exclude: Iterable[Exclusion] = (), **fields: Any
+    urls: Any,
+    policy: IdempotencyPolicy | None = None,
+    *,
+    exclude: Iterable[Exclusion] = (),
+    strict: bool = False,
+    **fields: Any,
 ) -> Any:
     """Return a copy of URL patterns whose views are safe to retry.
 
     A view that is already protected keeps its own policy. A view that cannot be protected is left unchanged, and a
-    system check reports it.
+    system check reports it. A request with a key that reaches it is counted, and the first one is logged.
 
     :param urls: the result of ``include()``, or a list of patterns such as ``router.urls``.
     :param exclude: view classes, view functions, and names of URLs. In a name, ``*`` stands for any text.
+    :param strict: raise an error if a view cannot be protected and is not excluded.
     :param fields: fields of the policy. They replace those of ``policy``.
     :raises PolicyError: a field is wrong, or is ``endpoint`` or ``verify``, which belong to one view.
-    :raises ImproperlyConfigured: an exclusion matches no URL.
+    :raises ImproperlyConfigured: an exclusion matches no URL, or ``strict`` finds a view.
     """
     is_include = isinstance(urls, tuple) and len(urls) == 3 and not isinstance(urls[0], Pattern)
     patterns = getattr(urls[0], "urlpatterns", urls[0]) if is_include else urls
@@ -73,6 +78,8 @@ def protect(
             f"protect() finds no URL for {copier.unmatched[0]!r} in exclude. Pass a view, or the name of a URL, and "
             "not its path."
         )
+    if strict:
+        refuse_left_out(copies)
     copies.append(ReverseOnly(list(patterns)))
     return (copies, *urls[1:]) if is_include else copies
 
@@ -117,8 +124,8 @@ class _PatternCopier:
 
     def _find_exclusion(self, pattern: URLPattern, namespaces: list[str]) -> str | None:
         """Return why the URL is meant to have no protection, or None."""
-        classes = getattr(inspect_view(pattern.callback).cls, "__mro__", ())
-        views = [*classes, *layers_of(pattern.callback)]
+        view = inspect_view(pattern.callback)
+        views = [*getattr(view.cls, "__mro__", ()), *layers_of(pattern.callback)]
         parts = [*namespaces, pattern.name or ""]
         names = [":".join(parts[start:]) for start in range(len(parts))]
         matched = [
@@ -129,11 +136,17 @@ class _PatternCopier:
         if matched:
             self.unmatched = [each for each in self.unmatched if each not in matched]
             return "It is named in exclude."
-        if any(issubclass(base, View) and base.__module__ in _LOGINS for base in classes):
+        if is_login(view):
             return "It handles logins, passwords or tokens."
         return None
 
     def _omit(self, pattern: Pattern, reason: str, *, is_intended: bool = False) -> Pattern:
+        watcher = vars(pattern).get("resolve")
+        if isinstance(watcher, KeyWatcher):  # This call excludes what an inner protect() has left out.
+            pattern = watcher.original
+        omission = Omission(reason, self._protector.methods, is_intended)
         marked = copy(pattern)
-        vars(marked)["idempotency_omission"] = Omission(reason, self._protector.methods, is_intended)
+        vars(marked)["idempotency_omission"] = omission
+        if not is_intended:
+            vars(marked)["resolve"] = KeyWatcher(pattern, omission)
         return marked

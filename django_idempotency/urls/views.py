@@ -34,6 +34,7 @@ from ..http.subclasses import build_subclass, find_argument_taker, is_decorated,
 from ..http.validation import find_inherited, is_ninja_operation, mentions, validate_view
 from ..internals.django.db_requests import has_opted_out
 from ..internals.django.decorators import view_inside, with_view_inside
+from ..internals.tracers import is_tracer, strip_tracers, trace_like
 
 _SKIPS_DECORATOR = "A replay would skip one of its decorators, which may check access."
 
@@ -64,6 +65,9 @@ class ViewProtector:
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
             raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
+        is_result_of_as_view = view.cls and not view_inside(strip_tracers(view.callback))
+        if is_tracer(view.callback) and not is_result_of_as_view:  # rebuild_view() keeps the tracers of that one.
+            return trace_like(view.callback, self.protect(view.callback.__wrapped__))
         if (view.cls or has_unknown_decorator(view.callback)) and (inner := view_inside(view.callback)):
             # Decorators such as login_required stay outside, so that they also run for a replay.
             return with_view_inside(view.callback, self.protect(inner))

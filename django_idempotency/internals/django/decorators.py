@@ -31,8 +31,8 @@ def view_inside(layer: Any) -> Any:
 
 
 def with_view_inside(layer: Any, view: Any) -> Any:
-    """Return a copy of a layer that calls ``view`` instead of ``view_inside(layer)``, with the same arguments."""
-    old = view_inside(layer)
+    """Return a copy of a layer that calls ``view`` instead of its ``__wrapped__``, with the same arguments."""
+    old = layer.__wrapped__
     cells = tuple(CellType(view) if cell.cell_contents is old else cell for cell in layer.__closure__)
     copy = update_wrapper(FunctionType(layer.__code__, layer.__globals__, closure=cells), layer)
     # Only what the new view changes, because the project may have changed other marks, such as csrf_exempt.

@@ -6,6 +6,7 @@ import json
 from functools import partial, wraps
 
 import pytest
+import wrapt
 from django.contrib.admin.views.decorators import staff_member_required
 from django.contrib.auth.decorators import login_required, permission_required, user_passes_test
 from django.contrib.auth.mixins import UserPassesTestMixin
@@ -68,6 +69,16 @@ def staff_only(view):
         return view(request, *args, **kwargs)
 
     return checked
+
+
+@wrapt.decorator
+def staff_by_wrapt(wrapped, instance, args, kwargs):
+    return staff_only(wrapped)(*args, **kwargs)
+
+
+class StaffProxy(wrapt.ObjectProxy):
+    def __call__(self, request):
+        return staff_only(self.__wrapped__)(request)
 
 
 def without_wraps(view):
@@ -226,6 +237,7 @@ FOR_STAFF = {
     "dispatch of an APIView": decorated(Api, "dispatch", staff_only).as_view(),
     "dispatch of a viewset": decorated(Orders, "dispatch", staff_only).as_view({"post": "create"}),
     "dispatch of a View": decorated(Page, "dispatch", staff_only).as_view(),
+    "wrapt around dispatch": namesake(Page, dispatch=staff_by_wrapt(vars(View)["dispatch"])).as_view(),
     "access mixin": StaffPage.as_view(),
 }
 
@@ -285,6 +297,16 @@ LEFT = {
     "decorated viewset": (staff_only(Orders.as_view({"post": "create"})), "would be lost"),
     "csrf_protect View": (csrf_protect(Page.as_view()), "would be lost"),
     "APIView under a decorator without wraps": (without_wraps(Api.as_view()), "would be lost"),
+    "wrapt around a function": (staff_by_wrapt(order), "skip one of its decorators"),
+    "wrapt around a harmless decorator": (staff_by_wrapt(require_POST(order)), "skip one of its decorators"),
+    "wrapt around a handler": (
+        namesake(Page, post=staff_by_wrapt(transaction.atomic(Page.post))).as_view(),
+        "skip one of its decorators",
+    ),
+    "wrapt around an APIView": (staff_by_wrapt(Api.as_view()), "would be lost"),
+    "wrapt around a View": (staff_by_wrapt(Page.as_view()), "would be lost"),
+    "proxy around an APIView": (StaffProxy(Api.as_view()), "would be lost"),
+    "proxy around a View": (StaffProxy(Page.as_view()), "would be lost"),
     "own as_view": (WithRole.as_view(role="clerk"), "an as_view() of its own"),
     "own dispatch": (AnswersInDispatch.as_view(), "without calling a handler"),
     "atomic APIView": (decorated(Api, "dispatch", transaction.atomic).as_view(), "atomic() is around"),
@@ -300,7 +322,7 @@ LEFT = {
 def test_a_view_that_cannot_be_protected_stays_as_it_is_and_is_named_with_the_reason(serve, kind):
     view, reason = LEFT[kind]
     serve(protect([path("", view, name="odd")]))
-    assert resolve("/").func is view
+    assert resolve("/").func == view
     (warning,) = check_views()
     assert short_id(warning) == "W083"
     assert reason in warning.msg

@@ -1,0 +1,39 @@
+"""The layers that tracers put around views. They check no access, and often exist only in production."""
+
+from __future__ import annotations
+
+from types import FunctionType
+from typing import Any
+
+from .django.decorators import with_view_inside
+from .python import closure_of, defining_module, wrapper_of
+
+TRACERS = ("ddtrace.", "elasticapm.", "newrelic.api.", "newrelic.hooks.", "opentelemetry.", "sentry_sdk.")
+"""The modules that hold the code of their wrappers. That a layer is made with wrapt says nothing about what it does."""
+
+
+def is_tracer(layer: Any) -> bool:
+    """Return ``True`` if ``layer`` only records a span around its ``__wrapped__``, ``False`` otherwise."""
+    module = defining_module(layer)
+    if module == "contextlib":  # The decorator of OpenTelemetry is a context manager.
+        module = defining_module(closure_of(layer).get("self"))
+    if not module.startswith(TRACERS):
+        return False
+    if type(layer) is not FunctionType:
+        return wrapper_of(layer) is not None
+    wrapped = vars(layer).get("__wrapped__")
+    return wrapped is not None and any(each is wrapped for each in closure_of(layer).values())
+
+
+def strip_tracers(view: Any) -> Any:
+    """Return the outermost layer of ``view`` that is not a tracer's."""
+    while is_tracer(view):
+        view = view.__wrapped__
+    return view
+
+
+def trace_like(layer: Any, view: Any) -> Any:
+    """Return ``view`` with the span that a tracer's ``layer`` records."""
+    if type(layer) is FunctionType:
+        return with_view_inside(layer, view)
+    return type(layer)(view, wrapper_of(layer))
