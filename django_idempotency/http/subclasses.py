@@ -34,7 +34,7 @@ def find_argument_taker(cls: type, framework: Collection[type]) -> str | None:
 
 def is_decorated(view: Any, cls: type) -> bool:
     """Return ``True`` if a new view of ``cls`` would lack a decorator of ``view``, such as ``login_required``."""
-    return _find_code(view) != _find_code(_repeat_as_view(view, cls))
+    return _identify_layers(view) != _identify_layers(_repeat_as_view(view, cls))
 
 
 def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
@@ -75,13 +75,15 @@ def _repeat_as_view(view: Any, cls: Any) -> Any:
     return cls.as_view(view.actions, **view.initkwargs)
 
 
-def _find_code(view: Any) -> list[Any]:
-    """Return the code of a view and of all functions that it wraps. It is equal for views with the same decorators."""
+def _identify_layers(view: Any) -> list[Any]:
+    """Return the type and the module of each layer. They are equal for views with the same decorators.
+
+    Their code need not be, because Datadog rewrites that of a view in use.
+    """
     found = []
     for layer in _unwrap_stepwise(view):
         # rebuild_view() keeps the spans of tracers, and the attribute that csrf_exempt sets.
         if is_tracer(layer) or defining_module(layer) == csrf_exempt.__module__:
             continue
-        # The type too: a decorator class may pass on the attributes of its view.
-        found.append((type(layer), defining_module(layer), getattr(layer, "__code__", None)))
+        found.append((type(layer), defining_module(layer)))
     return found
