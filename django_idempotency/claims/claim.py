@@ -203,16 +203,22 @@ class Claim:
     # All modes share these.
 
     def guard_connections(self) -> None:
-        """Prevent reconnecting inside a transaction, and unlocking before its end. Call this before claiming the key.
+        """Prevent reconnecting inside a transaction. Call this before claiming the key.
 
         Some database backends silently reconnect when a query fails, which would lose the writes made so far.
         """
         for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
             self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
-            self._lock_keepers.append(LockKeeper(connection, self.row.scope))
+
+    def keep_locks(self) -> None:
+        """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""
+        self._lock_keepers.append(LockKeeper(self.connection, self.row.scope))
+        for block in self.transactions.blocks.values():
+            if block.connection is not self.connection:
+                self._lock_keepers.append(LockKeeper(block.connection, self.row.scope))
 
     def restore_connections(self, *, has_failed: bool) -> None:
-        """Undo ``guard_connections``. Call this after the transactions."""
+        """Undo ``guard_connections`` and ``keep_locks``. Call this after the transactions."""
         self.patches.remove(has_failed=has_failed)
         while self._lock_keepers:
             self._lock_keepers.pop().stop()
@@ -247,6 +253,7 @@ class Claim:
         current_claim.set(self)
         shield_coroutines()
         self.begin()
+        self.keep_locks()
         self._arrival = arrival
 
     def is_within(self, owner_token: UUID | None) -> bool:

@@ -265,6 +265,7 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
     claim.guard_connections()
     try:
+        claim.keep_locks()
         claim.start_renewal()
         run(claim, definition, is_retry=False)
     finally:

@@ -82,7 +82,7 @@ def seconds(path: str, case: Case) -> Seconds:
 
 def instructions(path: str, case: Case, folder: Path) -> float:
     # The median leaves out a request that meets the garbage collector or a background thread.
-    return median(callgrind.count(folder, _caller(path, case).post) for _ in range(5))
+    return median(callgrind.count(folder, _caller(path, case).post) for _ in range(41))
 
 
 def peak_bytes(path: str, case: Case) -> float:

@@ -68,6 +68,14 @@ def test_an_error_is_noted_although_it_was_caught(connection):
     assert not db.had_errors(connection)
 
 
+def test_the_refusal_of_a_nested_durable_block_is_recognised(connection):
+    durable = transaction.atomic(using=connection.alias, durable=True)
+    with transaction.atomic(using=connection.alias), pytest.raises(RuntimeError) as raised, durable:
+        pass
+    assert db.is_nested_durable_error(raised.value)
+    assert not db.is_nested_durable_error(RuntimeError("another"))
+
+
 def test_a_wrapper_is_listed(connection):
     with connection.execute_wrapper(print):
         assert (db.wrappers_of(connection), db.supports_multiple_statements(connection)) == ([print], False)
