@@ -79,6 +79,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "plain: durable seal": (Edit(PLAIN, "'synchronous_commit', 'local'", "'synchronous_commit', 'off'"),),
     "plain: limit of silence": (Edit(PLAIN, "if silence is not None:", "if False:"),),
     "plain: standby": (Edit(PLAIN, "{PRIMARY}", "NULL"),),
+    "lock until the commit": (Edit("storage/advisory_locks.py", "self._hold_until_commit()", "pass"),),
+    "unlock after a rollback": (Edit("storage/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
     "principal in the scope": (
@@ -120,6 +122,8 @@ EXPECTED_IN = {
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",
     "reach of the second look": "tests/concurrency/test_partitions.py",
+    "lock until the commit": "tests/scenarios/test_advisory_locks.py",
+    "unlock after a rollback": "tests/scenarios/test_advisory_locks.py",
     "savepoint": "tests/scenarios/test_table.py",
     "fingerprint": "tests/scenarios/test_table.py",
     "principal in the scope": "tests/unit/test_scope.py",
