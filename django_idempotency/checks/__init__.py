@@ -17,13 +17,14 @@ from ..conf import current, problems
 from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from . import settings, views
+from .causes import Cause, group_by_cause
 from .databases import database_faults
 from .endpoints import unprotected_endpoints
-from .health import HEALTH, weighed
+from .health import HEALTH, adjust_level
 from .ids import found, short_id
 from .names import vanished_names
 from .operations import operation_faults
-from .policies import terms_of
+from .policies import resolve_policies
 from .values import lost_classes
 
 TAG = "idempotency"
@@ -51,24 +52,29 @@ def check_settings(**_: Any) -> list[CheckMessage]:
 
 @register(TAG)
 def check_views(**_: Any) -> list[CheckMessage]:
+    return [cause.summarize() for cause in find_view_faults()]
+
+
+def find_view_faults() -> list[Cause]:
+    """Return what is wrong with the views of ROOT_URLCONF, with all names for each cause."""
     if problems():
         return []
     in_use = views_in_use()
     protections = protections_of(in_use)
-    terms = terms_of(protections)
+    policies = resolve_policies(protections)
     messages = [
         *views.not_in_force(in_use),
         *views.chosen_ids(in_use),
         *views.wrapped_by_atomic(in_use),
-        *(fault for protection in protections for fault in views.terms(protection)),
-        *(fault for alias in current().DATABASES for fault in settings.isolation_level(alias, terms)),
-        *settings.late_requests(terms),
+        *(fault for protection in protections for fault in views.check_protection(protection)),
+        *(fault for alias in current().DATABASES for fault in settings.isolation_level(alias, policies)),
+        *settings.late_requests(policies),
         *views.tenants(protections),
         *views.derived_keys(protections),
         *views.shared_names(protections),
         *unprotected_endpoints(in_use),
     ]
-    return list({str(each): each for each in messages}.values())  # Two policies of one view can have the same fault.
+    return group_by_cause(messages)
 
 
 @register(TAG)
@@ -97,9 +103,11 @@ def check_databases(
     if problems():
         return []
     aliases = [alias for alias in databases or () if alias in current().DATABASES]
-    terms = terms_of(protections_of(views_in_use())) if aliases else []
+    policies = resolve_policies(protections_of(views_in_use())) if aliases else []
     return [
-        weighed(fault) for alias in aliases for fault in database_faults(alias, terms, with_encryption=with_encryption)
+        adjust_level(fault)
+        for alias in aliases
+        for fault in database_faults(alias, policies, with_encryption=with_encryption)
     ]
 
 

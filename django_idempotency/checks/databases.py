@@ -25,17 +25,17 @@ from ..storage.transaction_state import time_limit
 from .health import health, is_migrating, is_testing
 from .ids import found
 from .layouts import other_layout, separate_commits
-from .policies import Terms, alias_of, isolation
+from .policies import Policies, alias_of, isolation
 
 _APP = "django_idempotency"
 _NO_RIGHT = "42501"
 
 
-def database_faults(alias: str, terms: Terms, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
+def database_faults(alias: str, policies: Policies, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
     try:
         with time_limit(alias):
-            yield from _faults(connections[alias], terms, with_encryption=with_encryption)
+            yield from _faults(connections[alias], policies, with_encryption=with_encryption)
     except DatabaseFailure as error:
         if sqlstate(error) == "55P03":
             yield found(
@@ -63,10 +63,10 @@ def database_faults(alias: str, terms: Terms, *, with_encryption: bool = True) -
             )
 
 
-def _faults(connection: BaseDatabaseWrapper, terms: Terms, *, with_encryption: bool) -> Iterator[CheckMessage]:
+def _faults(connection: BaseDatabaseWrapper, policies: Policies, *, with_encryption: bool) -> Iterator[CheckMessage]:
     alias = connection.alias
     if connection.vendor == "postgresql":
-        yield from _server(connection, terms)
+        yield from _server(connection, policies)
     if connection.vendor == "mysql" and (reason := refusal(connection)):
         yield found(
             "E002",
@@ -85,7 +85,7 @@ def _faults(connection: BaseDatabaseWrapper, terms: Terms, *, with_encryption: b
         return
     if connection.vendor == "mysql":
         write_nothing(connection)
-    faults = list(_table(connection, terms)) if connection.vendor == "postgresql" else []
+    faults = list(_table(connection, policies)) if connection.vendor == "postgresql" else []
     yield from faults
     can_be_read = not any(str(fault.id).endswith(("E032", "E035", "E081")) for fault in faults)
     # Where tests are to run, nobody sweeps.
@@ -132,7 +132,7 @@ def _has_tables(alias: str) -> bool:
     return True
 
 
-def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
+def _server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     alias, server = connection.alias, inspection.server(connection)
     if server.read_only:
         yield _read_only(alias)
@@ -143,8 +143,8 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
             "confirmed, so each protected request gets 503.",
             f"As a superuser, in this database: GRANT EXECUTE ON FUNCTION {server.denied_for_standby} TO that role.",
         )
-    yield from isolation("E034", alias, server.isolation, terms)
-    longest = max((policy.max_wait for policy in _on(alias, terms)), default=timedelta(0))
+    yield from isolation("E034", alias, server.isolation, policies)
+    longest = max((policy.max_wait for policy in _on(alias, policies)), default=timedelta(0))
     if longest >= 2 * server.deadlock_timeout:
         yield found(
             "W038",
@@ -162,7 +162,7 @@ def _server(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMess
         )
 
 
-def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessage]:
+def _table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     alias, flat = connection.alias, inspection.flat_layout(connection)
     if bool(flat) != is_flat(alias):
         yield from other_layout(alias)
@@ -184,7 +184,7 @@ def _table(connection: BaseDatabaseWrapper, terms: Terms) -> Iterator[CheckMessa
         )
         return
     if not flat:
-        yield from _cover(alias, read_reach(connection), layout.may_create, terms)
+        yield from _cover(alias, read_reach(connection), layout.may_create, policies)
 
 
 def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
@@ -201,8 +201,8 @@ def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
     )
 
 
-def _cover(alias: str, cover: timedelta, may_create: bool, terms: Terms) -> Iterator[CheckMessage]:
-    longest = max((policy.retention for policy in _on(alias, terms)), default=current().RETENTION)
+def _cover(alias: str, cover: timedelta, may_create: bool, policies: Policies) -> Iterator[CheckMessage]:
+    longest = max((policy.retention for policy in _on(alias, policies)), default=current().RETENTION)
     # No check knows all functions under once. They may keep their records for longer than any view.
     if cover >= alarming_reach(current().MAX_RETENTION):
         return
@@ -225,5 +225,5 @@ def _cover(alias: str, cover: timedelta, may_create: bool, terms: Terms) -> Iter
     )
 
 
-def _on(alias: str, terms: Terms) -> Iterator[ResolvedPolicy]:
-    return (policy for _, policy in terms if alias_of(policy) in (alias, None))
+def _on(alias: str, policies: Policies) -> Iterator[ResolvedPolicy]:
+    return (policy for _, policy in policies if alias_of(policy) in (alias, None))

@@ -14,11 +14,13 @@ from .ids import found
 
 def unprotected_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     reports_all = current().UNPROTECTED is not None
-    for each in find_endpoints() if reports_all or any(view.omission for view in views) else ():
+    if not reports_all:
+        views = [view for view in views if view.omission]
+    for each in find_endpoints(views):
         if each.needs_protection and each.omission:
             yield found(
                 "W083",
-                f"protect() has left {each.url} as it is, so a retry runs again. {each.omission.reason}",
+                f"protect() has left the view as it is, so a retry runs again. {each.omission.reason}",
                 "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in "
                 "exclude, or its URL in IDEMPOTENCY['UNPROTECTED'].",
                 each.view,
@@ -26,7 +28,7 @@ def unprotected_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
         elif each.needs_protection and reports_all:
             yield found(
                 "W028",
-                f"{each.method} {each.url} is not protected, so a retry runs again.",
+                "The endpoint is not protected, so a retry runs again.",
                 "Add IdempotencyMixin or a decorator to the view, or the URL to IDEMPOTENCY['UNPROTECTED'].",
-                each.view,
+                f"{each.method} {each.url}",
             )

@@ -90,7 +90,7 @@ def health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterato
         yield from _vacuum(connection)
 
 
-def weighed(message: CheckMessage) -> CheckMessage:
+def adjust_level(message: CheckMessage) -> CheckMessage:
     """Give a message about the store's health the level that fits the command, which stops at an error.
 
     Only ``check --deploy`` stops at each of them. Many containers run ``check --database`` and ``migrate`` when they

@@ -11,6 +11,6 @@ def short_id(message: checks.CheckMessage) -> str:
 
 
 def found(id: str, message: str, hint: str, obj: object = None) -> checks.CheckMessage:
-    """Return an error or a warning, as the id says. ``health.weighed`` has the exceptions."""
+    """Return an error or a warning, as the id says. ``health.adjust_level`` has the exceptions."""
     level = checks.Error if id.startswith("E") else checks.Warning
     return level(message, hint=hint, obj=obj, id=f"django_idempotency.{id}")

@@ -14,12 +14,13 @@ from ..discovery.protections import resolved
 from ..discovery.views import Protection
 from ..models import IdempotencyKey
 from ..scopes import written_to
+from .causes import name_some
 from .ids import found
 
-Terms = Sequence[tuple[str, ResolvedPolicy]]
+Policies = Sequence[tuple[str, ResolvedPolicy]]
 
 
-def terms_of(protections: Sequence[Protection]) -> Terms:
+def resolve_policies(protections: Sequence[Protection]) -> Policies:
     """Return each protected view with its policy. If there is none yet, the settings stand for it."""
     named = [(protection.view, resolved(protection)) for protection in protections]
     sound = [(view, policy) for view, policy in named if isinstance(policy, ResolvedPolicy)]
@@ -36,16 +37,15 @@ def alias_of(policy: ResolvedPolicy) -> str | None:
     return None if is_left_open else alias
 
 
-def isolation(id: str, alias: str, level: str, terms: Terms) -> Iterator[CheckMessage]:
+def isolation(id: str, alias: str, level: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level of a database."""
-    here = [(who, policy.mode) for who, policy in terms if alias_of(policy) in (alias, None)]
+    here = [(who, policy.mode) for who, policy in policies if alias_of(policy) in (alias, None)]
     atomic = [who for who, mode in here if mode is IdempotencyMode.ATOMIC]
     if atomic and level != "read committed":
-        some = ", ".join(atomic[:3]) + (f" and {len(atomic) - 3} more" if len(atomic) > 3 else "")
         yield found(
             id,
             f"Transactions on {alias!r} are {level.upper()}. Under this level one key can be claimed twice, so claims "
-            f"in ATOMIC mode get 503. The mode is ATOMIC for {some}.",
+            f"in ATOMIC mode get 503. The mode is ATOMIC for {name_some(atomic)}.",
             "Use READ COMMITTED on this alias. Or use IdempotencyMode.LEASED. The whole view then has one snapshot, "
             "which can be older than its locks: see docs/explanation/limits.md.",
         )

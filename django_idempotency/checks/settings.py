@@ -24,8 +24,9 @@ from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
+from .causes import name_some
 from .ids import found
-from .policies import Terms, alias_of, isolation
+from .policies import Policies, alias_of, isolation
 
 
 def observe_only() -> Iterator[CheckMessage]:
@@ -104,7 +105,7 @@ def routing() -> Iterator[CheckMessage]:
     alias = alias_of(current().resolve(IdempotencyPolicy()))
     if alias is None:
         return
-    yield from listed(alias, "By default, keys")
+    yield from check_listed(alias, "By default, keys")
     ours = set(apps.get_app_config("django_idempotency").get_models())
     written = {alias if follows_key(model) else written_to(model) for model in apps.get_models() if model not in ours}
     if written and written.isdisjoint({alias, None}):
@@ -205,12 +206,13 @@ def atomic_requests() -> Iterator[CheckMessage]:
         )
 
 
-def late_requests(terms: Terms) -> Iterator[CheckMessage]:
-    blind = [view for view, policy in terms if policy.refuse_late and not policy.trust_uuid7]
+def late_requests(policies: Policies) -> Iterator[CheckMessage]:
+    blind = [view for view, policy in policies if policy.refuse_late and not policy.trust_uuid7]
     if blind and not current().FIRST_SENT_HEADER:
         yield found(
             "W016",
-            f"{blind[0]} should refuse late requests (refuse_late), and no request says when it was first sent.",
+            f"{name_some(blind)} should refuse late requests (refuse_late), and no request says when it was "
+            "first sent.",
             "Name a header for that time in IDEMPOTENCY['FIRST_SENT_HEADER'], or set trust_uuid7 if the keys have it.",
         )
 
@@ -242,7 +244,7 @@ def _unlisted(setting: str, *headers: str | None) -> list[str]:
     return [name for name in headers if name and known.isdisjoint({name.lower(), "*"})]
 
 
-def listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
+def check_listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
     """Check that DATABASES lists the database that keys go to."""
     if alias not in current().DATABASES:
         yield found(
@@ -258,12 +260,12 @@ def listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
 _LEVELS = {1: "read uncommitted", 2: "read committed", 3: "repeatable read", 4: "serializable"}
 
 
-def isolation_level(alias: str, terms: Terms) -> Iterator[CheckMessage]:
+def isolation_level(alias: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level in the settings. ``databases`` checks the default of the server."""
     vendor, options = connections[alias].vendor, connections.settings[alias]["OPTIONS"]
     level = options.get("isolation_level")
     if vendor == "postgresql" and level in _LEVELS:
-        yield from isolation("E007", alias, _LEVELS[level], terms)
+        yield from isolation("E007", alias, _LEVELS[level], policies)
     if vendor == "mysql" and "isolation_level" in options:
         # Without the option, Django sets READ COMMITTED. With None, the server decides.
-        yield from isolation("E007", alias, str(level or "of an unknown level").lower(), terms)
+        yield from isolation("E007", alias, str(level or "of an unknown level").lower(), policies)

@@ -13,14 +13,15 @@ from types import NoneType, SimpleNamespace, UnionType
 from typing import Any, ClassVar, Literal, Protocol, get_args, get_origin, get_type_hints
 
 from django.apps import apps
+from django.conf import settings
 from django.core.checks import CheckMessage
+from django.urls import get_resolver
 
 from ..core.arguments import signature_of
 from ..core.classes import can_rebuild, is_pydantic
 from ..core.money import find_money_type
 from ..core.value_types import class_named, find_class_name, find_functions
 from ..core.values import KEPT_IN_CLASSES
-from ..discovery.views import views_in_use
 from ..functions import registered_functions
 from ..recovery.sweeping import load_operations
 from .ids import found
@@ -38,7 +39,8 @@ def lost_classes() -> Iterator[CheckMessage]:
 
 
 def _import_functions() -> None:
-    views_in_use()
+    if getattr(settings, "ROOT_URLCONF", None):
+        _ = get_resolver().url_patterns  # This imports the views.
     # Nearly every command runs the checks. The others must not import modules that the project leaves to its workers.
     if sys.argv[1:2] == ["check"]:
         for app in apps.get_app_configs():

@@ -9,23 +9,20 @@ from django.apps import apps
 from django.conf import settings as django_settings
 from django.core.checks import CheckMessage
 from django.db import router
+from django.utils.module_loading import import_string
 
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
+from ..discovery.plain import has_unreached_protection
 from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolved
 from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
+from ..http.special_cases.tenants import ADVICE
 from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
 from .ids import found
-from .middleware import (
-    is_host_read_by_middleware,
-    is_set_by_middleware,
-    middleware_in_use,
-    opens_transaction,
-)
 from .policies import alias_of
-from .settings import follows_key, listed
+from .settings import check_listed, follows_key
 
 _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 _WITHOUT_TENANT = (*GENERIC, by_user_or_session)
@@ -34,7 +31,7 @@ _WITHOUT_TENANT = (*GENERIC, by_user_or_session)
 def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
     drf = drf_inspection()
     for view in views:
-        if view.has_unreached_protection or (drf and drf.has_unreached_mixin(view)):
+        if has_unreached_protection(view) or (drf and drf.has_unreached_mixin(view)):
             yield found(
                 "W019",
                 "Its protected dispatch() seems never to be called. Each retry runs again then.",
@@ -62,28 +59,14 @@ def chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
 
 
 def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
-    drf, ninja = drf_inspection(), ninja_inspection()
-    protected = [view for view in views if protections_of([view]) or (drf and drf.has_policy_hook(view))]
-    for view in protected:
-        outer = {view.name: view.outer_transactions} | (ninja.find_outer_transactions(view) if ninja else {})
-        for name in filter(outer.get, outer):
-            if outer[name] & _databases_of_keys(view):
+    for view in filter(_may_be_protected, views):
+        for name, aliases in _find_outer_transactions(view).items():
+            if aliases & _databases_of_keys(view):
                 why = "atomic() is around a view that must open its own transaction, so each request with a key fails."
                 yield found("E022", why, _MOVE_ATOMIC, name)
             else:
                 why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
                 yield found("W058", why, _MOVE_ATOMIC, name)
-    for middleware in middleware_in_use() if protected else ():
-        if opens_transaction(middleware):
-            yield found(
-                "W043",
-                "This middleware seems to open a transaction around each request. Each request with a key fails then.",
-                "Leave protected views out, and put atomic() onto their handlers, for requests without a key. With "
-                "django-reversion, let request_creates_revision() return False for them, and open "
-                "reversion.create_revision() in the handlers. Silence this check then, and also if the transaction "
-                "ends before the view begins.",
-                dotted_path(middleware),
-            )
 
 
 _MOVE_ATOMIC = (
@@ -92,21 +75,37 @@ _MOVE_ATOMIC = (
 )
 
 
+def _may_be_protected(view: ViewInUse) -> bool:
+    drf = drf_inspection()
+    if drf and drf.has_policy_hook(view):
+        return True
+    return bool(protections_of([view]))
+
+
+def _find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
+    """Return the databases by the name of the view, or of its operations in Django Ninja."""
+    by_name = {view.name: view.outer_transactions}
+    ninja = ninja_inspection()
+    if ninja:
+        by_name |= ninja.find_outer_transactions(view)
+    return {name: aliases for name, aliases in by_name.items() if aliases}
+
+
 def _databases_of_keys(view: ViewInUse) -> set[str | None]:
     policies = [resolved(protection) for protection in protections_of([view])]
     aliases = {alias_of(policy) for policy in policies if isinstance(policy, ResolvedPolicy)}
     return aliases if aliases and None not in aliases else {*current().DATABASES}
 
 
-def terms(protection: Protection) -> Iterator[CheckMessage]:
+def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     """Check one protected view."""
     policy = resolved(protection)
     if isinstance(policy, str):
         yield found("E021", policy, "Correct the policy, or the setting that it names.", protection.view)
         return
     if alias := alias_of(policy):
-        yield from listed(alias, "Its keys", protection.view)
-        yield from _together(protection, alias)
+        yield from check_listed(alias, "Its keys", protection.view)
+        yield from _check_models(protection, alias)
     if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
         methods = sorted(protection.meant_for)
         result = "each retry runs again" if policy.verify is None else "each request gets 405"
@@ -118,7 +117,7 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
         )
     if policy.scope in GENERIC and not protection.own_scope:
         if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
-            yield from _anonymous(protection)
+            yield from _check_anonymous(protection)
     elif protection.skips_decorator and policy.verify is None:
         yield found(
             "W045",
@@ -147,7 +146,7 @@ def terms(protection: Protection) -> Iterator[CheckMessage]:
         )
 
 
-def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
+def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
     # If a queryset names the database of the keys, the view may write there by itself.
     models = {model for model, _ in protection.models if (model, alias) not in protection.models}
     for model in sorted(models if protection.endpoints else (), key=str):
@@ -155,19 +154,17 @@ def _together(protection: Protection, alias: str) -> Iterator[CheckMessage]:
         if written not in (alias, None) and not follows_key(model):
             yield found(
                 "E006",
-                f"{dotted_path(model)} is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
+                f"The model is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
                 "not commit together.",
                 f"If the view writes this model, set using={written!r} in its policy. If it only reads it, name the "
                 f"model in get_queryset() instead, or put @idempotent(using={alias!r}) on an extra action.",
-                protection.view,
+                f"{dotted_path(model)} in {protection.view}",
             )
 
 
-def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
+def _check_anonymous(protection: Protection) -> Iterator[CheckMessage]:
     why = protection.anonymous
-    # Its middleware cannot be imported if django.contrib.auth is not installed.
-    classes = (cls for middleware in middleware_in_use() for cls in getattr(middleware, "__mro__", ()))
-    if protection.asks_middleware and all(dotted_path(cls) != _AUTHENTICATION for cls in classes):
+    if protection.asks_middleware and not _has_authentication_middleware():
         why = "takes its caller from request.user, and no AuthenticationMiddleware sets it"
     if why is not None:
         yield found(
@@ -178,6 +175,18 @@ def _anonymous(protection: Protection) -> Iterator[CheckMessage]:
             "mode.",
             protection.view,
         )
+
+
+def _has_authentication_middleware() -> bool:
+    for path in django_settings.MIDDLEWARE:
+        try:
+            classes = getattr(import_string(path), "__mro__", ())
+        except ImportError:  # Django reports it when the server starts.
+            continue
+        # By its name, because it cannot be imported if django.contrib.auth is not installed.
+        if _AUTHENTICATION in map(dotted_path, classes):
+            return True
+    return False
 
 
 def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
@@ -236,24 +245,19 @@ def _warn_of_hosts(where: str) -> CheckMessage:
         "W042",
         "The project distinguishes hosts, and these keys do not. If hosts are tenants, a user could get the response "
         "of one tenant on the host of another.",
-        "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user, or refuse keys from "
-        "another host by FingerprintRules(headers=['Host']). If all hosts are one service, silence this check.",
+        f"{ADVICE} If all hosts are one service, silence this check.",
         where,
     )
 
 
 def _has_other_urlconfs() -> bool:
-    return hasattr(django_settings, "ROOT_HOSTCONF") or is_set_by_middleware("urlconf")
+    return hasattr(django_settings, "ROOT_HOSTCONF")
 
 
 def _distinguishes_hosts() -> bool:
+    """Ask only the settings. What a middleware does shows in requests: see ``http.special_cases.tenants``."""
     has_sites = apps.is_installed("django.contrib.sites") or _SITES in django_settings.MIDDLEWARE
-    return (
-        _has_other_urlconfs()
-        or (has_sites and not getattr(django_settings, "SITE_ID", None))
-        or is_set_by_middleware("tenant")
-        or is_host_read_by_middleware()
-    )
+    return _has_other_urlconfs() or (has_sites and not getattr(django_settings, "SITE_ID", None))
 
 
 _SITES = "django.contrib.sites.middleware.CurrentSiteMiddleware"
@@ -265,16 +269,16 @@ def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     for protection in protections:
         for endpoint in sorted(protection.endpoints):
             by_name[endpoint].append(protection)
-    for (name, method), sharing in by_name.items():
+    for (name, _method), sharing in by_name.items():
         views = {each.identity for each in sharing}
         named = any(getattr(each.policy, "endpoint", None) for each in sharing)
-        message = f"views have the endpoint name {name!r} for {method}, so one replays responses of another."
+        message = "Several views have this endpoint name for one method, so one replays responses of another."
         if len(views) > 1 and named:
             hint = "Unless they are one endpoint to clients, set another endpoint in each policy."
-            yield found("W026", f"{len(views)} {message}", hint, name)
+            yield found("W026", message, hint, name)
         elif len(views) > 1:
             hint = (
                 "If they are one view, protect it once, and use that in each URL. Otherwise use functools.wraps in the "
                 "decorators below the protection, or set endpoint in each policy."
             )
-            yield found("E025", f"{len(views)} {message}", hint, name)
+            yield found("E025", message, hint, name)

@@ -21,11 +21,11 @@ from ..drf.preconditions import PreconditionMixin
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_access_decorator, find_inherited, mentions
 from ..internals.rest_framework import evaluate_permission
-from . import views as plain
+from . import plain
 from .decorators import has_unknown_decorator
-from .views import Protection, ViewInUse, find_handlers, find_named_models, reached_classes
+from .views import Protection, ViewInUse, find_handlers, find_named_models, original_of, reached_classes
 
-_NEEDS_MIXIN = "Let {view} inherit IdempotencyMixin, named before its other base classes."
+_NEEDS_MIXIN = "Let its class inherit IdempotencyMixin, named before its other base classes."
 _KEEP_ATTRIBUTES = "Use functools.wraps in the decorators above @idempotent, or move @idempotent above them."
 _ABOVE_API_VIEW = "Put @idempotent above @api_view."
 _FOR_PLAIN_VIEWS = "Use idempotent_view from django_idempotency.http: this is not a REST framework view."
@@ -39,7 +39,7 @@ def find_faults(view: ViewInUse) -> Iterator[tuple[str, str, str]]:
     cls = view.cls
     if not _is_api_view(cls):
         handlers = [view.callback, *(getattr(cls, method.lower(), None) for method in UNSAFE_METHODS)]
-        if any(_is_marked(handler) for handler in handlers):
+        if any(_is_marked(handler) for handler in handlers if handler is not None):
             yield view.name, "is marked by @idempotent", _FOR_PLAIN_VIEWS
         return
     if plain.find_protections(view) or any(_has_plain_protection(handler) for *_, handler in find_handlers(view)):
@@ -47,12 +47,12 @@ def find_faults(view: ViewInUse) -> Iterator[tuple[str, str, str]]:
     protected = issubclass(cls, IdempotencyMixin)
     for _, name, handler in find_handlers(view):
         if _is_marked(handler) and not (protected and mark_of(handler)):
-            hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN.format(view=cls.__name__)
+            hint = _KEEP_ATTRIBUTES if protected else _NEEDS_MIXIN
             if getattr(handler, "__module__", None) == "rest_framework.decorators":
                 hint = _ABOVE_API_VIEW
             yield f"{view.name}.{name}", "is marked by @idempotent", hint
     if not protected and _has_policy(cls) and any(find_handlers(view)):
-        yield view.name, "has an idempotency_policy", _NEEDS_MIXIN.format(view=cls.__name__)
+        yield view.name, "has an idempotency_policy", _NEEDS_MIXIN
 
 
 def _has_policy(cls: Any) -> bool:
@@ -62,7 +62,9 @@ def _has_policy(cls: Any) -> bool:
 
 def find_protections(view: ViewInUse) -> list[Protection]:
     """Return the protections by the mixin: one for all handlers that share a policy."""
-    return _find_declared(view) if _is_api_view(view.cls) and IdempotencyMixin in reached_classes(view.cls) else []
+    if _has_mixin(view) and IdempotencyMixin in reached_classes(view.cls):
+        return _find_declared(view)
+    return []
 
 
 def has_unreached_mixin(view: ViewInUse) -> bool:
@@ -131,7 +133,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         view=f"{view.name} ({', '.join(sorted({name for _, name in handlers or declared}))})",
         policy=policy,
         endpoints=frozenset((f"{endpoint}:{name}" if actions else endpoint, method) for method, name in handlers),
-        identity=id(plain.original_of(cls)),
+        identity=id(original_of(cls)),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),

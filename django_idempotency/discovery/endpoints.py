@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from ..conf import current
@@ -47,17 +47,20 @@ class Endpoint:
         return not (self.is_protected or self.is_excluded or self.url.startswith(current().UNPROTECTED or ()))
 
 
-def find_endpoints() -> list[Endpoint]:
+def find_endpoints(views: Iterable[ViewInUse] | None = None) -> list[Endpoint]:
     """Return the endpoints of ROOT_URLCONF whose method needs a key, by the setting METHODS or by their policy.
 
     Pages of the admin are among them only if they are protected.
+
+    :param views: only look at these.
     """
-    endpoints = {
-        (endpoint.url, endpoint.method, endpoint.view): endpoint
-        for view in views_in_use()
-        for endpoint in _endpoints_of(view)
-        if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(READ_ONLY))
-    }
+    if views is None:
+        views = views_in_use()
+    endpoints = {}
+    for view in views:
+        for endpoint in _endpoints_of(view):
+            if endpoint.is_protected or not (view.is_in_admin or endpoint.view.startswith(READ_ONLY)):
+                endpoints[endpoint.url, endpoint.method, endpoint.view] = endpoint
     return sorted(endpoints.values(), key=lambda each: (each.is_protected, each.url, each.method, each.view))
 
 

@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from itertools import chain, product
 from types import ModuleType
 
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
-from . import views as plain
+from . import plain
 from .views import Protection, ViewInUse
 
 
 def protections_of(views: Iterable[ViewInUse]) -> list[Protection]:
     frameworks = [each for each in (plain, drf_inspection(), ninja_inspection()) if each is not None]
     protections: dict[tuple[str, int], list[Protection]] = {}
-    for view in views:
-        for each in [each for framework in frameworks for each in framework.find_protections(view)]:
+    for view, framework in product(views, frameworks):
+        for each in framework.find_protections(view):
             # A view can have several URLs, and as_view() can give each of them another policy.
             known = protections.setdefault((each.view, each.identity), [])
             if all(each.policy != other.policy for other in known):
                 known.append(each)
-    return [each for known in protections.values() for each in known]
+    return list(chain.from_iterable(protections.values()))
 
 
 def drf_inspection() -> ModuleType | None:

@@ -1,9 +1,10 @@
-"""Find the views of a project, and their protections by ``idempotent_view``."""
+"""Find the views of a project, their handlers, and the transactions around them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from inspect import unwrap
 from itertools import chain
 from types import FunctionType
@@ -16,12 +17,13 @@ from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
 from django.views import View
 
-from ..conf import current
-from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..core.policy import UNSAFE_METHODS
 from ..http.layers import dotted_path, is_dummy, is_protected, layers_of, own_attribute
 from ..http.validation import mentions
 from ..internals.django.decorators import decorators_in, required_methods
 from ..internals.django.querysets import named_database
+
+_USUAL_HANDLERS = {method: method for method in View.http_method_names if method.upper() in UNSAFE_METHODS}
 
 
 @dataclass(frozen=True)
@@ -53,11 +55,11 @@ class ViewInUse:
     is_in_admin: bool
     omission: Omission | None = None
 
-    @property
+    @cached_property
     def name(self) -> str:
         return dotted_path(self.cls or self.view)
 
-    @property
+    @cached_property
     def cls(self) -> Any:
         return own_attribute(self.view, "cls") or own_attribute(self.view, "view_class")
 
@@ -67,28 +69,34 @@ class ViewInUse:
         # method_decorator copies the attributes from its dummy.
         return self.cls is None and is_dummy(own_attribute(self.view, "idempotency_origin"))
 
-    @property
-    def has_unreached_protection(self) -> bool:
-        """``True`` if its only protection is in a ``dispatch`` that seems to be skipped, ``False`` otherwise."""
-        return not find_protections(self) and _find_protected_dispatch(getattr(self.cls, "__mro__", ())) is not None
+    @cached_property
+    def has_protected_dispatch(self) -> bool:
+        """``True`` if one of its classes has ``dispatch`` under ``idempotent_view``, ``False`` otherwise."""
+        return any(map(is_protected, _list_dispatches(getattr(self.cls, "__mro__", ()))))
+
+    @cached_property
+    def protected_dispatch(self) -> Any:
+        """The first ``dispatch`` under ``idempotent_view`` that a request reaches, or None."""
+        if not self.has_protected_dispatch:  # Few views have one, and reading their code is slow.
+            return None
+        return next(filter(is_protected, _list_dispatches(reached_classes(self.cls))), None)
 
     @property
     def outer_transactions(self) -> set[str]:
         """The databases on which ``atomic()`` is around the view outside its protection."""
-        origin = own_attribute(self.view, "idempotency_origin")
-        if getattr(self.cls, "revision_atomic", False) and not own_attribute(origin, "view_class"):
-            return {getattr(self.cls, "revision_using", None) or DEFAULT_DB_ALIAS}  # RevisionMixin of django-reversion
-        handlers = [each for *_, each in find_handlers(self)]
-        handlers += [self.view] if self.is_protected_method else []
+        if _has_outer_revision(self):
+            return {getattr(self.cls, "revision_using", None) or DEFAULT_DB_ALIAS}
+        methods = _find_protected_methods(self)
+        protections = [_find_protecting_layer(method) for method in methods]
+        dispatches = _find_outer_dispatches(self)
+
         # as_view() copies the attributes of dispatch, so the layers of both lead to what the protection is around.
-        methods = filter(is_protected, (_find_protected_dispatch(reached_classes(self.cls)), *handlers))
-        stacks = [[*layers_of(each)] for each in methods]
-        protected = [[*filter(is_protected, stack)][-1] for stack in stacks]
-        inside = {id(layer) for each in (origin, *protected) for layer in layers_of(each)}
-        outside = [layer for layer in chain(layers_of(self.callback), *stacks) if id(layer) not in inside]
-        dispatches = _outer_dispatches(self)
-        outside += chain(*map(layers_of, dispatches), *map(_listed_above_protection, protected))
-        return find_transactions(outside, around=[self.view, *protected, *dispatches])
+        origin = own_attribute(self.view, "idempotency_origin")
+        outside = _find_layers_between([self.callback, *methods], [origin, *protections])
+        outside += _list_layers(dispatches)
+        for protection in protections:
+            outside += _listed_above_protection(protection)
+        return find_transactions(outside, around=[self.view, *protections, *dispatches])
 
 
 @dataclass(frozen=True)
@@ -125,8 +133,11 @@ def views_in_use() -> list[ViewInUse]:
         return []
     found: dict[tuple[int, Omission | None], ViewInUse] = {}
     for view in _find_views(get_resolver()):
-        known = found.get(key := (id(view.callback), view.omission))
-        found[key] = replace(known, routes=known.routes + view.routes) if known else view
+        key = id(view.callback), view.omission
+        if key in found:
+            found[key] = replace(found[key], routes=found[key].routes + view.routes)
+        else:
+            found[key] = view
     return list(found.values())
 
 
@@ -145,34 +156,6 @@ def original_of(view: Any) -> Any:
     return own_attribute(view, "idempotency_replaces") or view
 
 
-def find_protections(view: ViewInUse) -> list[Protection]:
-    """Return the protections by ``idempotent_view``: that of the whole view, or of each handler that it decorates."""
-    dispatch = _find_protected_dispatch(reached_classes(view.cls))
-    policy = own_attribute(view.view, "idempotency_policy") or own_attribute(dispatch, "idempotency_policy")
-    origin = view.cls or own_attribute(view.view, "idempotency_origin")
-    name = view.name if view.is_protected_method else dotted_path(origin)
-    is_inherited = dispatch is not None and dispatch is not own_attribute(view.cls, "dispatch")
-    found = [(name, policy, {*UNSAFE_METHODS}, set() if is_inherited else find_unsafe_methods(view))]
-    for method, handler, function in find_handlers(view):
-        found.append((f"{name}.{handler}", own_attribute(function, "idempotency_policy"), {method}, {method}))
-    return [
-        Protection(
-            view=each,
-            policy=policy,
-            endpoints=frozenset(
-                (policy.endpoint or name, method)
-                for method in methods.intersection(policy.methods or current().METHODS)
-            ),
-            identity=id(own_attribute(view.view, "idempotency_identity") or original_of(origin)),
-            asks_middleware=True,
-            models=find_named_models(getattr(view.cls, "model", None), getattr(view.cls, "queryset", None)),
-            meant_for=frozenset(meant_for),
-        )
-        for each, policy, methods, meant_for in found
-        if isinstance(policy, IdempotencyPolicy)
-    ]
-
-
 def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]:
     """Return the models among ``values``, and those of querysets. An attribute named ``model`` may be anything.
 
@@ -186,10 +169,12 @@ def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
     """Yield the method, the name and the function of each handler of an unsafe method of a class-based view."""
     actions = own_attribute(view.view, "actions")
-    pairs = actions if isinstance(actions, dict) else {method: method for method in View.http_method_names}
-    for method, name in pairs.items():
+    if not isinstance(actions, dict):
+        actions = _USUAL_HANDLERS
+    allowed = getattr(view.cls, "http_method_names", ())
+    for method, name in actions.items():
         handler = getattr(view.cls, name, None)
-        if method.upper() in UNSAFE_METHODS and method in getattr(view.cls, "http_method_names", ()) and handler:
+        if handler and method.upper() in UNSAFE_METHODS and method in allowed:
             yield method.upper(), name, handler
 
 
@@ -213,11 +198,52 @@ def _answers_in_dispatch(view: ViewInUse) -> bool:
 
 def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
     """Return the databases on which these layers of a view open a transaction around one of the given callables."""
+    blocks = [each for each in layers if each is transaction.atomic or isinstance(each, transaction.Atomic)]
+    if not blocks:
+        return set()
     handlers = {id(unwrap(each)) for each in around}
     # A decorator may also call a function that has a transaction of its own, as user_passes_test does with its test.
-    aside = {id(inner) for layer in layers if _wraps_other_function(layer, handlers) for inner in layers_of(layer)}
-    blocks = (each for each in layers if each is transaction.atomic or isinstance(each, transaction.Atomic))
-    return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks if id(block) not in aside}
+    other_functions = [layer for layer in layers if _wraps_other_function(layer, handlers)]
+    unrelated = set(map(id, _list_layers(other_functions)))
+    return {own_attribute(block, "using") or DEFAULT_DB_ALIAS for block in blocks if id(block) not in unrelated}
+
+
+def _has_outer_revision(view: ViewInUse) -> bool:
+    """Return ``True`` if ``RevisionMixin`` of django-reversion is outside the protection, ``False`` otherwise."""
+    origin = own_attribute(view.view, "idempotency_origin")
+    return getattr(view.cls, "revision_atomic", False) and not own_attribute(origin, "view_class")
+
+
+def _find_protected_methods(view: ViewInUse) -> list[Any]:
+    methods = [view.protected_dispatch]
+    methods += [handler for _, _, handler in find_handlers(view)]
+    if view.is_protected_method:
+        methods.append(view.view)
+    return list(filter(is_protected, methods))
+
+
+def _find_protecting_layer(method: Any) -> Any:
+    """Return the innermost layer with a policy. Those above it have only copied its attributes."""
+    return list(filter(is_protected, layers_of(method)))[-1]
+
+
+def _find_outer_dispatches(view: ViewInUse) -> list[Any]:
+    """Return each ``dispatch`` of a protected view that begins before the key is claimed."""
+    dispatches = _list_dispatches(reached_classes(view.cls))
+    if view.protected_dispatch:
+        return dispatches[: dispatches.index(view.protected_dispatch)]
+    if own_attribute(view.view, "idempotency_origin"):  # The protection is around the whole class.
+        return []
+    return dispatches  # It is around the handlers, as that of the mixin is.
+
+
+def _find_layers_between(outer: Iterable[Any], inner: Iterable[Any]) -> list[Any]:
+    inside = set(map(id, _list_layers(inner)))  # A callable object may have no hash.
+    return [layer for layer in _list_layers(outer) if id(layer) not in inside]
+
+
+def _list_layers(functions: Iterable[Any]) -> list[Any]:
+    return list(chain.from_iterable(map(layers_of, functions)))
 
 
 def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
@@ -252,33 +278,37 @@ def _is_admin_site(resolver: URLResolver) -> bool:
 
 
 def _find_view(callback: Any) -> Any:
-    marks = ("idempotency_policy", "cls", "view_class")
-    return next((layer for layer in layers_of(callback) if any(own_attribute(layer, name) for name in marks)), callback)
-
-
-def _outer_dispatches(view: ViewInUse) -> list[Any]:
-    """Return each ``dispatch`` of a protected view that begins before the key is claimed."""
-    dispatches = [vars(base).get("dispatch") for base in reached_classes(view.cls)]
-    if protected := _find_protected_dispatch(reached_classes(view.cls)):
-        return dispatches[: dispatches.index(protected)]
-    # The protection is around the whole class, or else around its handlers, as that of the mixin is.
-    return [] if own_attribute(view.view, "idempotency_origin") else dispatches
+    for layer in layers_of(callback):
+        if own_attribute(layer, "view_class") or own_attribute(layer, "cls") or is_protected(layer):
+            return layer
+    return callback
 
 
 def reached_classes(cls: Any) -> Iterator[type]:
-    """Yield the classes of a view, without those whose ``dispatch`` seems never to be called."""
-    classes = [*getattr(cls, "__mro__", ())]
+    """Yield the classes of a view that define ``dispatch``, without those where it seems never to be called."""
+    classes = list(getattr(cls, "__mro__", ()))
     while classes:
-        yield (base := classes.pop(0))
+        base = classes.pop(0)
         dispatch = vars(base).get("dispatch")
-        if base is View:
+        if dispatch is None:
+            continue
+        yield base
+        if base is View or base.__module__ == "rest_framework.views":  # Theirs calls the handler.
             return
         if not isinstance(dispatch, FunctionType) or mentions(dispatch, "super"):
             continue
-        if mentions(dispatch, "dispatch"):  # It names the next class itself.
-            classes = classes[next((n for n, each in enumerate(classes) if mentions(dispatch, each.__name__)), 0) :]
+        if mentions(dispatch, "dispatch"):
+            classes = _skip_to_named_class(dispatch, classes)
         elif not _has_method_that_dispatches(cls):
             return
+
+
+def _skip_to_named_class(dispatch: Any, classes: list[type]) -> list[type]:
+    """Return the classes that a call such as ``Base.dispatch(self, request)`` goes on with."""
+    for position, cls in enumerate(classes):
+        if mentions(dispatch, cls.__name__):
+            return classes[position:]
+    return classes
 
 
 def _has_method_that_dispatches(cls: type) -> bool:
@@ -287,7 +317,5 @@ def _has_method_that_dispatches(cls: type) -> bool:
     return any(type(member) is FunctionType and mentions(member, "dispatch") for member in members)
 
 
-def _find_protected_dispatch(classes: Iterable[type]) -> Any:
-    """Return the first ``dispatch`` under ``idempotent_view``, or None. A subclass may override it."""
-    dispatches = (vars(base).get("dispatch") for base in classes)
-    return next(filter(is_protected, dispatches), None)
+def _list_dispatches(classes: Iterable[type]) -> list[Any]:
+    return [vars(base)["dispatch"] for base in classes if "dispatch" in vars(base)]

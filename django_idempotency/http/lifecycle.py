@@ -40,6 +40,7 @@ from .special_cases import logins  # noqa: F401 - It listens for logins.
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
+from .special_cases.tenants import warn_if_tenants_share_keys
 
 logger = logging.getLogger("django_idempotency")
 
@@ -164,6 +165,7 @@ class FrameworkAdapter(Reader):
                 "The handler is called in another thread, so its writes would not commit with the record of its key. "
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
+        warn_if_tenants_share_keys(plan, self.request, keyed)
         self.scope_and_key = keyed.scope, keyed.key
         if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
             self.session = SessionKeeper(self.request)

@@ -2,7 +2,8 @@
 
 PUT and DELETE are listed if the setting METHODS or a policy names them, and pages of the admin if they are protected. A
 function of the project is listed unless a decorator such as require_safe says that it changes nothing. Only
-ROOT_URLCONF is read, and not the URLconfs of other hosts.
+ROOT_URLCONF is read, and not the URLconfs of other hosts. For each warning or error about views, it lists
+all those that manage.py check only counts.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from ..checks import find_view_faults
+from ..checks.causes import Cause
+from ..checks.ids import short_id
 from ..conf import current
 from ..core.wording import number_of
 from ..discovery.endpoints import Endpoint, find_endpoints
@@ -30,7 +34,12 @@ def add_arguments(parser: ArgumentParser) -> None:
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: an endpoint has no protection, and ``--all-protected`` is set."""
     endpoints = find_endpoints()
-    output.print(_lines(endpoints), {"endpoints": [_document(each) for each in endpoints]})
+    causes = [cause for cause in find_view_faults() if cause.names and not cause.message.is_silenced()]
+    document = {
+        "endpoints": [_document(each) for each in endpoints],
+        "checks": [{"id": each.message.id, "message": each.message.msg, "names": each.names} for each in causes],
+    }
+    output.print([*_list_causes(causes), *_lines(endpoints)], document)
     missing = sum(each.needs_protection for each in endpoints)
     if missing and options["all_protected"]:
         raise CommandError(f"Not protected: {missing}.", returncode=NEEDS_ATTENTION)
@@ -49,6 +58,14 @@ def _document(endpoint: Endpoint) -> dict[str, Any]:
         "required": policy.required if policy else None,
         "retention": policy.retention.total_seconds() if policy else None,
     }
+
+
+def _list_causes(causes: Sequence[Cause]) -> Iterator[str]:
+    for cause in causes:
+        check = short_id(cause.message)
+        if check not in ("W028", "W083"):  # These endpoints stand under "Not protected".
+            yield f"{check}: {cause.message.msg}"
+            yield from (f"  {name}" for name in cause.names)
 
 
 def _lines(endpoints: Sequence[Endpoint]) -> Iterator[str]:

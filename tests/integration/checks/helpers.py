@@ -14,7 +14,7 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.checks import check_views
+from django_idempotency.checks import check_views, find_view_faults
 from django_idempotency.drf import IdempotencyMixin, idempotent
 
 LEASED = IdempotencyMode.LEASED
@@ -27,6 +27,11 @@ def ids(messages):
         assert message.msg
         assert isinstance(message, Error if message.id.startswith("django_idempotency.E") else CheckWarning)
     return {message.id.removeprefix("django_idempotency.") for message in messages}
+
+
+def faulty_views():
+    """All that the messages about the current URLconf count."""
+    return [name for cause in find_view_faults() for name in cause.names]
 
 
 def text(messages):

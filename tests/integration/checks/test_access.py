@@ -30,7 +30,19 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import GENERIC
 from tests.support.tables import each
 
-from .helpers import Holder, ProtectedView, Site, UnprotectedView, bare, by_header, ids, of_views, plain_view, polite
+from .helpers import (
+    Holder,
+    ProtectedView,
+    Site,
+    UnprotectedView,
+    bare,
+    by_header,
+    faulty_views,
+    ids,
+    of_views,
+    plain_view,
+    polite,
+)
 
 __all__ = ["of_views"]
 
@@ -128,7 +140,8 @@ class TestAnonymousScope:
                 return self.idempotency_policy
 
         settings.IDEMPOTENCY = {"METHODS": ["POST", "DELETE"]}
-        named = {message.obj.rpartition(".")[2] for message in of_views(Open.as_view(), Choosing.as_view())}
+        of_views(Open.as_view(), Choosing.as_view())
+        named = {name.rpartition(".")[2] for name in faulty_views()}
         assert named == {"Open (delete, post)", "Choosing (delete, post, put)"}
 
     def test_api_view_with_its_decorators(self, of_views):

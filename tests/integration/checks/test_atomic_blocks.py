@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from django.contrib.auth.decorators import user_passes_test
 from django.core.exceptions import ImproperlyConfigured
-from django.db import connection, transaction
+from django.db import transaction
 from django.http import HttpResponse
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -15,7 +15,6 @@ from rest_framework.views import APIView
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Account
-from tests.support.tables import each
 
 from .helpers import ProtectedView, UnprotectedView, add_database, bare, by_header, ids, of_views, plain_view
 
@@ -123,17 +122,18 @@ class TestAtomicBlocks:
         in_reports = method_decorator(transaction.atomic(using="reports"), "dispatch")
         assert ids(of_views(in_reports(type("InFront", (ProtectedView,), {})).as_view())) == {"W058"}
 
-    @each("middleware", ["RevisionMiddleware", "AtomicMiddleware", "in_a_transaction", "with_row_security"])
-    def test_around_all_views(self, of_views, settings, middleware):
-        settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.{middleware}"]
-        assert of_views(UnprotectedView.as_view()) == []
-        messages = of_views(ProtectedView.as_view())
-        assert (ids(messages), messages[-1].obj) == ({"W043"}, settings.MIDDLEWARE[-1])
+    @pytest.mark.django_db
+    def test_a_request_reports_the_transaction_of_a_middleware(self, of_views, settings, client):
+        settings.MIDDLEWARE = [f"{__name__}.in_a_transaction"]
+        of_views(idempotent_view(scope=by_header)(plain_view))
+        with pytest.raises(ImproperlyConfigured, match="Look for a decorator, a middleware"):
+            client.post("/0/", headers={"Idempotency-Key": "k", "X-Caller": "ann"})
 
-    @each("middleware", ["PatientMiddleware", "in_two_transactions"])
-    def test_in_a_middleware_but_not_around_the_view(self, of_views, settings, middleware):
-        settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.{middleware}"]
-        assert of_views(ProtectedView.as_view()) == []
+    @pytest.mark.django_db
+    def test_a_transaction_that_ends_before_the_view_is_no_fault(self, of_views, settings, client):
+        settings.MIDDLEWARE = [f"{__name__}.after_a_transaction"]
+        assert of_views(idempotent_view(scope=by_header)(plain_view)) == []
+        assert client.post("/0/", headers={"Idempotency-Key": "k", "X-Caller": "ann"}).status_code == 200
 
     @pytest.mark.django_db
     def test_the_warnings_are_true(self, of_views, client, django_user_model):
@@ -144,22 +144,6 @@ class TestAtomicBlocks:
                 client.post(f"/{number}/", headers={"Idempotency-Key": "k"})
 
 
-class RevisionMiddleware:
-    """As that of django-reversion, which opens its transaction by a decorator."""
-
-    atomic = True
-
-    def __init__(self, get_response):
-        self.get_response = self.create_revision(get_response, atomic=self.atomic)
-
-    def create_revision(self, get_response, atomic):
-        return transaction.atomic(get_response) if atomic else get_response
-
-
-class PatientMiddleware(RevisionMiddleware):
-    atomic = False
-
-
 def in_a_transaction(get_response):
     def middleware(request):
         with transaction.atomic():
@@ -168,33 +152,10 @@ def in_a_transaction(get_response):
     return middleware
 
 
-# fmt: off
-def with_row_security(get_response):
+def after_a_transaction(get_response):
     def middleware(request):
         with transaction.atomic():
-
-            with connection.cursor() as cursor:
-                cursor.execute("SET LOCAL app.shop = 'acme'")
-
-            return get_response(request)
-
-    return middleware
-# fmt: on
-
-
-class AtomicMiddleware:
-    @transaction.atomic
-    def __call__(self, request):
-        return self.get_response(request)
-
-
-def in_two_transactions(get_response):
-    def count_visits():
-        with transaction.atomic():
-            return Account.objects.count()
-
-    def middleware(request):
-        request.visits = count_visits()
+            request.accounts = Account.objects.count()
         return get_response(request)
 
     return middleware

@@ -246,7 +246,7 @@ def test_the_check_names_what_the_setting_does_not(settings):
     settings.IDEMPOTENCY = {"UNPROTECTED": []}
     messages = check_views()
     assert {message.id.rpartition(".")[2] for message in messages} == {"W028"}
-    assert "POST /api/b/ is not protected" in messages[0].msg
+    assert messages[0].msg.endswith("Found 2 times: POST /api/b/, PATCH /api/b/<pk>/.")
     settings.IDEMPOTENCY = {"UNPROTECTED": ["/api/b/"]}
     assert check_views() == []
 

@@ -45,6 +45,7 @@ from .helpers import (
     add_database,
     bare,
     by_header,
+    faulty_views,
     ids,
     marked,
     of_views,
@@ -135,7 +136,7 @@ class TestNotInForce:
     @each("hide", [bare, polite, csrf_exempt, Holder])
     def test_a_mark_on_a_plain_view(self, of_views, hide):
         messages = of_views(hide(idempotent(lambda request: HttpResponse())), marked((View,)).as_view())
-        assert len(messages) == 2
+        assert len(faulty_views()) == 2
         assert ids(messages) == {"E020"}
         assert all("idempotent_view" in message.hint for message in messages)
 
@@ -182,7 +183,7 @@ class TestPolicies:
         too_long = IdempotencyPolicy(retention=timedelta(days=60), scope=by_header)
         cls = type("Long", (ProtectedView,), {"idempotency_policy": too_long})
         messages = of_views(cls.as_view(), idempotent_view(too_long)(plain_view), marked((cls,)).as_view())
-        assert len(messages) == 3
+        assert len(faulty_views()) == 3
         assert ids(messages) == {"E021"}
         assert "MAX_RETENTION" in text(messages)
 
@@ -207,7 +208,7 @@ class TestPolicies:
     def test_a_success_that_is_undone(self, of_views, settings, rules, statuses):
         policy = IdempotencyPolicy(outcomes=rules, scope=by_header)
         messages = of_views(ProtectedView.as_view(idempotency_policy=policy), idempotent_view(policy)(plain_view))
-        assert [message.id for message in messages] == (["django_idempotency.W029"] * 2 if statuses else [])
+        assert [message.id for message in messages] == (["django_idempotency.W029"] if statuses else [])
         assert all(f"A {statuses} releases" in message.msg for message in messages)
         settings.IDEMPOTENCY = {"OUTCOMES": rules}
         assert ids(of_views(ProtectedView.as_view())) == ({"W029"} if statuses else set())
@@ -242,7 +243,7 @@ class TestPolicies:
         settings.IDEMPOTENCY = {"DATABASES": ("default", "other")}
         plain = idempotent_view(scope=by_header)
         messages = of_views(Accounts.as_view(), plain(Open.as_view()))
-        assert len(messages) == 2
+        assert len(faulty_views()) == 2
         assert ids(messages) == {"E006"}
         assert "using='other'" in messages[0].hint
         together = IdempotencyPolicy(using="other", scope=by_header)
@@ -381,7 +382,7 @@ def test_a_hook_for_the_policy_needs_the_mixin(of_views):
     hook = {"get_idempotency_policy": lambda self: None}
     (message,) = of_views(type("Pay", (UnprotectedView,), hook).as_view())
     assert ids([message]) == {"E020"}
-    assert message.hint.startswith("Let Pay inherit IdempotencyMixin")
+    assert message.hint.startswith("Let its class inherit IdempotencyMixin")
     assert of_views(type("Read", (APIView,), hook).as_view()) == [], "it may share a base class with views that write"
 
 
