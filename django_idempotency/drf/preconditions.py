@@ -5,26 +5,33 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from copy import copy
-from functools import wraps
+from dataclasses import dataclass
+from functools import cache, partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist, ValidationError as InvalidValue
-from django.db import IntegrityError, router, transaction
-from django.db.models import Field, Model
+from django.db import DEFAULT_DB_ALIAS, IntegrityError, router, transaction
+from django.db.models import Field, Manager, Model, QuerySet
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.request import Request
 from rest_framework.response import Response
 from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
+from ..claims.claim import find_current_claim
+from ..claims.phased import PhasedClaim
 from ..core.contexts import contextmanager
+from ..core.policy import UNSAFE_METHODS
+from ..core.scope import endpoint_name, endpoint_of
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
+from ..notices import warn_once
 from .chosen_ids import find_id_fields, refuse_overwriting
 from .etags import read_versions, set_cacheable_etag
 from .objects import find_serializer, has_queryset, lookup_argument, read_from, write_alias
+from .saves import increment_on_save, prepare_field
 from .schema import show_contract
-from .versions import LockedVersion, find_version_field
+from .versions import LockedVersion, find_version_field, reload_if_stale
 
 if TYPE_CHECKING:
     from rest_framework.generics import GenericAPIView
@@ -52,6 +59,19 @@ class PreconditionRequired(APIException):
 _EXISTS = "The object exists. To change it, send its ETag in If-Match, and no If-None-Match."
 
 
+@dataclass
+class _RunningAction:
+    """What is known of an extra action while it runs.
+
+    :param version_fields: those of the objects that it has loaded.
+    :param checked: the version that has met the precondition of the request.
+    """
+
+    needs_check: bool
+    version_fields: set[Field[Any, Any]]
+    checked: LockedVersion | None = None
+
+
 # No docstring, which drf-spectacular would publish. The text is in docs/how-to/preconditions.md.
 class PreconditionMixin(_Base):
     version_field = "version"
@@ -61,6 +81,7 @@ class PreconditionMixin(_Base):
     _is_changing = False
     _has_changed = False
     _last_serializer: Any = None
+    _running_action: _RunningAction | None = None
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -73,6 +94,10 @@ class PreconditionMixin(_Base):
         for name in _CHANGES.values() if isinstance(self, ViewSetMixin) else _CHANGES:
             if handler := getattr(self, name, None):
                 setattr(self, name, self._make_conditional(handler))
+        for name in _find_writing_actions(type(self)):  # type: ignore[arg-type]
+            setattr(self, name, self._make_action_conditional(getattr(self, name)))
+        # A router passes the arguments of @action. The attribute of the class is for update and destroy.
+        self._action_requires_tag = bool(kwargs.get("precondition_required"))
 
     @classmethod
     def as_view(cls, *args: Any, **initkwargs: Any) -> Any:
@@ -99,6 +124,9 @@ class PreconditionMixin(_Base):
     def describe_preconditions(self, operation: dict[str, Any], method: str) -> dict[str, Any]:
         """Return an operation of an OpenAPI schema with the headers and the refusals."""
         is_list = method == "GET" and hasattr(self, "list") and not isinstance(self, ViewSetMixin)
+        if method in UNSAFE_METHODS and not self._is_about_one_object() and getattr(self, "detail", False):
+            required = self._action_requires_tag
+            return with_preconditions(operation, method, required=required, creates=False, is_action=True)
         if is_list or not self._is_about_one_object():
             return operation
         return with_preconditions(operation, method, required=self.precondition_required, creates=self.create_by_put)
@@ -140,7 +168,8 @@ class PreconditionMixin(_Base):
                 return handler(*args, **kwargs)
             self._is_changing = True
             try:
-                return self._change(lambda: handler(*args, **kwargs))
+                with increment_on_save(()):  # If an action has called it, the version still rises only once.
+                    return self._change(lambda: handler(*args, **kwargs))
             finally:
                 self._is_changing = False
 
@@ -159,14 +188,24 @@ class PreconditionMixin(_Base):
                 instance = self.get_object()
             alias = alias or router.db_for_write(type(instance), instance=instance)
             with transaction.atomic(using=alias):
-                try:
-                    version = LockedVersion(instance, self._require_version_field(instance), alias)
-                except ObjectDoesNotExist:
-                    raise PreconditionFailed from None
-                self._check_preconditions(version.original, wanted, unwanted)
-                return self._run_handler(handle, version, alias)
+                return self._run_handler(handle, self._lock_and_check(instance, alias), alias)
 
-    def _check_preconditions(self, version: int, wanted: set[str] | None, unwanted: set[str] | None) -> None:
+    def _lock_and_check(self, instance: Model, alias: str) -> LockedVersion:
+        try:
+            version = LockedVersion(instance, self._require_version_field(instance), alias)
+        except ObjectDoesNotExist:
+            raise PreconditionFailed from None
+        action = self._running_action
+        if action and action.checked and action.checked.is_same_row(instance):
+            return version  # The action itself may have raised the version since.
+        self._check_preconditions(version.original)
+        if action:
+            action.needs_check = False
+        return version
+
+    def _check_preconditions(self, version: int) -> None:
+        wanted = read_versions(self.request, "If-Match")
+        unwanted = read_versions(self.request, "If-None-Match")
         present = {"*", str(version)}
         if wanted is not None and not wanted & present:
             raise PreconditionFailed
@@ -180,13 +219,100 @@ class PreconditionMixin(_Base):
         get_object = self.get_object  # An override may read from a replica or a cache.
         with _replace_method(self, "get_object", lambda *a, **kw: version.update_instance(get_object(*a, **kw))):
             response = handle()
+        self._has_changed = self._finish_change(response, version, alias)
+        return response
+
+    def _finish_change(self, response: Response, version: LockedVersion, alias: str) -> bool:
+        """Return ``True`` if the change stands, ``False`` if it is rolled back."""
         if response.status_code >= 400:
             transaction.set_rollback(True, using=alias)
-        if not transaction.get_rollback(using=alias):
-            version.finish_change()
-            self._show_stored_version(response, version)
+        if transaction.get_rollback(using=alias):
+            return False
+        version.finish_change()
+        self._show_stored_version(response, version)
+        return True
+
+    def _make_action_conditional(self, handler: Callable[..., Response]) -> Callable[..., Response]:
+        @wraps(handler)
+        def conditional(*args: Any, **kwargs: Any) -> Response:
+            handle = partial(handler, *args, **kwargs)
+            method = getattr(getattr(self, "request", None), "method", None)  # A test may call the action directly.
+            if method not in UNSAFE_METHODS or self._is_changing or self._running_action:
+                return handle()
+            has_tag = "If-Match" in self.request.headers
+            if self._action_requires_tag and not has_tag:
+                raise PreconditionRequired
+            action = self._running_action = _RunningAction(needs_check=has_tag, version_fields=set())
+            # Only the action knows how to find its object, so the check waits until it asks for it.
+            get_object = partial(self._load_for_action, action, self.get_object)
+            try:
+                with _replace_method(self, "get_object", get_object), increment_on_save(action.version_fields):
+                    return self._run_action(action, handle)
+            finally:
+                self._running_action = None
+
+        return conditional
+
+    def _run_action(self, action: _RunningAction, handle: Callable[[], Response]) -> Response:
+        claim = find_current_claim()
+        is_phased = isinstance(claim, PhasedClaim)
+        if isinstance(claim, PhasedClaim) and claim.progress:
+            action.needs_check = False  # The first attempt has passed, and its phases may have raised the version.
+        if action.needs_check and not is_phased:
+            alias = self._find_write_alias()
+            with transaction.atomic(using=alias):
+                response = handle()
+                if action.checked:
+                    self._finish_change(response, action.checked, alias)
+        else:
+            response = handle()  # An operation commits by itself, and so may an action without a tag.
+        if action.needs_check and response.status_code < 400 and getattr(self, "detail", False):
+            self._warn_of_unchecked_tag()
+        shown = self._find_shown_instance(response)
+        if any(isinstance(shown, field.model) for field in action.version_fields):
             self._has_changed = True
         return response
+
+    def _find_write_alias(self) -> str:
+        if has_queryset(self):
+            return write_alias(self)
+        options = getattr(self.serializer_class, "Meta", None)
+        model = getattr(options, "model", None)
+        return router.db_for_write(model) if model else DEFAULT_DB_ALIAS
+
+    def _load_for_action(
+        self, action: _RunningAction, get_object: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Any:
+        """Return the object as the primary has it. The first call checks the precondition."""
+        if self._is_changing:  # update() and destroy() do both.
+            return get_object(*args, **kwargs)
+        with _replace_method(self, "get_queryset", partial(_read_from_primary, self.get_queryset)):
+            instance = get_object(*args, **kwargs)
+        if not isinstance(instance, Model):
+            return instance
+        field = find_version_field(instance, self.version_field)
+        if field is None:
+            return instance
+        model = instance.__class__  # not type(): request.user is a lazy object
+        alias = router.db_for_write(model, instance=instance)
+        if action.needs_check:
+            with transaction.atomic(using=alias):  # In PHASED mode there is no other.
+                action.checked = self._lock_and_check(instance, alias)
+        reload_if_stale(instance, field, alias)
+        prepare_field(field, model)
+        action.version_fields.add(field)
+        return instance
+
+    def _warn_of_unchecked_tag(self) -> None:
+        warning = "%s has ignored If-Match. Let the action load an object with a version by self.get_object()."
+        claim = find_current_claim()
+        if claim is None:
+            view = f"{type(self).__module__}.{type(self).__qualname__}"
+            endpoint = endpoint_name(view, getattr(self, "action", None), str(self.request.method))
+            warn_once(endpoint, warning, endpoint)
+        else:
+            endpoint = endpoint_of(claim.row.scope)
+            claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))
 
     def _show_stored_version(self, response: Response, version: LockedVersion) -> None:
         """Correct the response if the row has another version than the handler knew, for example from a trigger."""
@@ -233,6 +359,25 @@ class PreconditionMixin(_Base):
             return field.clean(self.kwargs[lookup_argument(self)], None)
         except InvalidValue as error:
             raise ValidationError({field.name: error.messages}) from error
+
+
+@cache
+def _find_writing_actions(cls: type) -> set[str]:
+    """Return the names of the handlers that extra actions have for unsafe methods."""
+    names = set()
+    if issubclass(cls, ViewSetMixin):
+        for action in cls.get_extra_actions():
+            for method, name in action.mapping.items():
+                if method.upper() in UNSAFE_METHODS:
+                    names.add(name)
+    return names
+
+
+def _read_from_primary(get_queryset: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    queryset = get_queryset(*args, **kwargs)
+    if not isinstance(queryset, QuerySet | Manager):
+        return queryset
+    return read_from(queryset.select_for_update().db, queryset)  # A queryset that locks is routed as a write.
 
 
 @contextmanager

@@ -19,6 +19,14 @@ def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:
     return None
 
 
+def reload_if_stale(instance: Model, field: Field[Any, Any], alias: str) -> None:
+    """Reload an instance that has an older version than its row, since saving it would undo a change."""
+    pk = field.model._meta.pk.value_from_object(instance)
+    is_newer = {f"{field.name}__gt": field.value_from_object(instance)}
+    if field.model._base_manager.using(alias).filter(pk=pk, **is_newer).exists():
+        instance.refresh_from_db(using=alias)
+
+
 class LockedVersion:
     """The version of a row during one change. Creating it locks the row until the transaction ends.
 

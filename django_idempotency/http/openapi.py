@@ -83,11 +83,13 @@ def with_contract(
     return {name: _copy(part) for name, part in operation.items()}  # A hook of the project may change what was added.
 
 
-def with_preconditions(operation: dict[str, Any], method: str, *, required: bool, creates: bool) -> dict[str, Any]:
+def with_preconditions(
+    operation: dict[str, Any], method: str, *, required: bool, creates: bool, is_action: bool = False
+) -> dict[str, Any]:
     """Return an operation with ``ETag`` and, if it changes its object, with the preconditions and their refusals."""
     operation, creates = _copy(operation), creates and method == "PUT"
     responses = operation.setdefault("responses", {})
-    if method in ("PUT", "PATCH", "DELETE"):
+    if is_action or method in ("PUT", "PATCH", "DELETE"):
         _add_header(operation, "If-Match", "The ETag of the version to change.", required=required and not creates)
         responses.setdefault("412", {"description": "The precondition does not hold. Nothing was changed."})
         if required:

@@ -18,6 +18,9 @@ from django.test import RequestFactory
 def receipt(): ...
 
 
+def invoice(): ...
+
+
 def configure(django_q_alias):
     apps = ["django.contrib.contenttypes", "django_idempotency", "huey.contrib.djhuey", "django_q"]
     if django.VERSION >= (6, 0):
@@ -26,6 +29,7 @@ def configure(django_q_alias):
     settings.configure(
         SECRET_KEY="tests",
         ROOT_URLCONF=type("Site", (), {"urlpatterns": []}),
+        IDEMPOTENCY={"COUNTS": False},
         INSTALLED_APPS=apps,
         DATABASES={"default": {**database}, "queue": {**database}},
         HUEY={"huey_class": "huey.MemoryHuey", "immediate": False},
@@ -55,12 +59,13 @@ def list_ways():
     if django.VERSION >= (6, 0):
         from django.tasks import task
 
+        django_task = globals()["invoice"] = task(invoice)  # as the decorator would, once Django is set up
         for backend in settings.TASKS:
-            yield f"tasks {backend}", task(receipt, backend=backend).enqueue
+            yield f"tasks {backend}", django_task.using(backend=backend).enqueue
     djhuey.HUEY.immediate = True
     yield "huey eager", huey_task
     if django.VERSION >= (6, 0):
-        yield "tasks huey eager", task(receipt, backend="huey").enqueue
+        yield "tasks huey eager", django_task.using(backend="huey").enqueue
 
 
 def collect_warnings(queue, key):

@@ -9,6 +9,7 @@ from django.apps.registry import Apps
 from django.db import connection
 from django.db.models.signals import post_migrate
 
+from tests.integration.drf.test_precondition_actions import action_that
 from tests.support.recipes import run_recipe
 from tests.support.versioned import assert_each_tag_passes_once, make_model, serve_model
 
@@ -54,3 +55,11 @@ def test_with_the_field_of_the_guide_a_task_and_a_client_cannot_overwrite_each_o
     assert [send("patch", of_task.pk, if_match=each).status_code for each in (tag, '"2"')] == [412, 200]
     with pytest.raises(RecordModifiedError):
         of_task.save()
+
+
+def test_an_action_raises_a_version_field_once(make_model, serve_model):
+    model = make_model(version=fields.AutoIncVersionField())
+    path = f"{model.objects.create().pk}/ship"
+    send = serve_model(model, ship=action_that())
+    assert [send("post", path, key=key, if_match='"1"').status_code for key in "ab"] == [200, 412]
+    assert send("post", path)["ETag"] == '"3"'

@@ -33,6 +33,6 @@ def test_a_django_task_is_named_only_if_its_backend_has_a_broker():
     pytest.importorskip("django.tasks", reason="django.tasks is new in 6.0")
     warnings = run_project("default")
     [message] = warnings["tasks huey"]
-    assert "__main__.receipt is queued before the COMMIT" in message
+    assert "__main__.invoice is queued before the COMMIT" in message
     for backend in ("default", "dummy", "database", "huey eager"):
         assert warnings[f"tasks {backend}"] == []

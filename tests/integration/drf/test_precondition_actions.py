@@ -1,0 +1,158 @@
+"""``PreconditionMixin`` and extra actions that save by themselves."""
+
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
+
+import pytest
+from django.db import connection
+from rest_framework.decorators import action
+from rest_framework.response import Response
+
+from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.operations import operation
+from tests.scenarios.conftest import committed, own_flush
+from tests.support.versioned import make_model, serve_model
+
+from .test_precondition_models import replicated
+
+__all__ = ["committed", "make_model", "own_flush", "replicated", "serve_model"]
+
+pytestmark = pytest.mark.wide
+
+
+def save(view, order):
+    order.save()
+
+
+def action_that(change=save, **options):
+    @action(detail=True, methods=["post"], **options)
+    def ship(view, request, pk):
+        order = view.get_object()
+        order.note = "shipped"
+        result = change(view, order)
+        return result if isinstance(result, Response) else Response(view.get_serializer(order).data)
+
+    return ship
+
+
+@pytest.fixture
+def model(make_model):
+    model = make_model()
+    model.objects.create(pk=1)
+    return model
+
+
+def stored(model):
+    return model.objects.using("default").values_list("name", "note", "version").get()
+
+
+CHANGES = {
+    "save": save,
+    "update_fields": lambda view, order: order.save(update_fields=["note"]),
+    "queryset": lambda view, order: type(order).objects.update(note="shipped"),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_an_action_refuses_a_stale_tag_and_accepts_the_current_one_once(model, serve_model, change):
+    send = serve_model(model, ship=action_that(CHANGES[change]))
+    assert send("post", "1/ship", if_match='"99"').status_code == 412
+    assert stored(model) == ("old", "old", 1)
+    response = send("post", "1/ship", if_match='"1"')
+    assert (response["ETag"], response.json()["version"], stored(model)) == ('"2"', 2, ("old", "shipped", 2))
+    assert send("post", "1/ship", key="two", if_match='"1"').status_code == 412
+
+
+@pytest.mark.parametrize("change", ["save", "update_fields"])
+def test_an_action_without_a_tag_runs_and_raises_the_version(model, serve_model, change):
+    send = serve_model(model, ship=action_that(CHANGES[change]), precondition_required=True)
+    assert send("post", "1/ship")["ETag"] == '"2"'
+    model.objects.get().save()  # Other code saves as it did before.
+    assert stored(model) == ("old", "shipped", 2)
+
+
+def test_an_action_without_a_tag_that_saves_nothing_keeps_the_version(model, serve_model):
+    assert serve_model(model, ship=action_that(lambda *_: None))("post", "1/ship").status_code == 200
+    assert stored(model) == ("old", "old", 1)
+
+
+def test_an_action_can_require_a_tag(model, serve_model):
+    send = serve_model(model, ship=action_that(precondition_required=True))
+    assert send("post", "1/ship").status_code == 428
+    assert send("post", "1/ship", if_match='"1"').status_code == 200
+
+
+@pytest.mark.parametrize("headers", [{}, {"if_match": '"3"'}], ids=["no tag", "tag"])
+@pytest.mark.parametrize("lookup", ["queryset", "get_object"])
+def test_an_action_behind_a_replica_brings_nothing_old_back(replicated, serve_model, lookup, headers):
+    replicated.objects.update(name="newer", version=3)
+    own = {"queryset": None, "get_object": lambda _: replicated.objects.get()}
+    send = serve_model(replicated, ship=action_that(), **(own if lookup == "get_object" else {}))
+    assert send("post", "1/ship", **headers).status_code == 200
+    assert stored(replicated) == ("newer", "shipped", 4)
+
+
+def test_the_version_rises_although_it_has_changed_since_the_action_loaded_it(model, serve_model):
+    def save_late(view, order):
+        model.objects.update(version=7)
+        order.save()
+
+    serve_model(model, ship=action_that(save_late))("post", "1/ship")
+    assert stored(model) == ("old", "shipped", 8)
+
+
+def test_only_with_a_tag_does_an_error_status_undo_an_action(model, serve_model):
+    send = serve_model(model, ship=action_that(lambda view, order: Response(order.save(), status=402)))
+    assert send("post", "1/ship", if_match='"1"').status_code == 402
+    assert stored(model) == ("old", "old", 1)
+    assert send("post", "1/ship", key="two").status_code == 402
+    assert stored(model) == ("old", "shipped", 2)
+
+
+def test_an_action_may_save_and_then_call_update(model, serve_model):
+    def save_and_update(view, order):
+        order.save()
+        return view.partial_update(view.request)
+
+    assert serve_model(model, ship=action_that(save_and_update))("post", "1/ship", if_match='"1"')["ETag"] == '"3"'
+    assert stored(model) == ("new", "shipped", 3)
+
+
+def test_the_log_names_an_action_that_cannot_be_checked(model, serve_model, caplog):
+    @action(detail=True, methods=["post"])
+    def ship(view, request, pk):
+        return Response()
+
+    send = serve_model(model, ship=ship)
+    assert send("post", "1/ship").status_code == 200
+    assert "If-Match" not in caplog.text
+    assert send("post", "1/ship", key="two", if_match='"1"').status_code == 200
+    assert "Orders:ship:POST has ignored If-Match" in caplog.text
+
+
+@pytest.mark.parametrize("serve_model", [(IdempotencyMixin,)], indirect=True)
+def test_an_action_with_a_tag_can_run_an_operation(model, serve_model, no_operations):
+    @operation("tests.ship")
+    def ship_order(op):
+        return op.finish(lambda: model.objects.get().save())
+
+    policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
+    send = serve_model(model, ship=action_that(lambda *_: ship_order()), idempotency_policy=policy)
+    assert [send("post", "1/ship", key=key, if_match='"1"').status_code for key in "aab"] == [201, 201, 412]
+
+
+def test_of_two_concurrent_actions_with_one_tag_only_one_passes(model, serve_model):
+    if connection.vendor == "sqlite":
+        pytest.skip("SQLite has one writer")
+    both_have_loaded = Barrier(2, timeout=20)
+    send = serve_model(model, ship=action_that(), check_object_permissions=lambda *_: both_have_loaded.wait())
+
+    def ship(key):
+        try:
+            return send("post", "1/ship", key=key, if_match='"1"').status_code
+        finally:
+            connection.close()
+
+    with ThreadPoolExecutor() as pool:
+        assert sorted(pool.map(ship, "ab")) == [200, 412]
