@@ -52,6 +52,7 @@ PLAIN = "storage/new_connections.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_tag", "needs_check=False"),),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",
@@ -118,6 +119,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 EXPECTED_IN = {
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
+    "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",

@@ -64,7 +64,7 @@ class _RunningAction:
     """What is known of an extra action while it runs.
 
     :param version_fields: those of the objects that it has loaded.
-    :param checked: the version that has met the precondition of the request.
+    :param checked: the version that has met the precondition of the request, if its row is still locked.
     """
 
     needs_check: bool
@@ -270,7 +270,7 @@ class PreconditionMixin(_Base):
             self._warn_of_unchecked_tag()
         shown = self._find_shown_instance(response)
         if any(isinstance(shown, field.model) for field in action.version_fields):
-            self._has_changed = True
+            self._has_changed = isinstance(getattr(shown, self.version_field), int)  # It may be an expression.
         return response
 
     def _find_write_alias(self) -> str:
@@ -297,7 +297,9 @@ class PreconditionMixin(_Base):
         alias = router.db_for_write(model, instance=instance)
         if action.needs_check:
             with transaction.atomic(using=alias):  # In PHASED mode there is no other.
-                action.checked = self._lock_and_check(instance, alias)
+                version = self._lock_and_check(instance, alias)
+            if not transaction.get_autocommit(using=alias):
+                action.checked = version
         reload_if_stale(instance, field, alias)
         prepare_field(field, model)
         action.version_fields.add(field)

@@ -18,8 +18,6 @@ from .test_precondition_models import replicated
 
 __all__ = ["committed", "make_model", "own_flush", "replicated", "serve_model"]
 
-pytestmark = pytest.mark.wide
-
 
 def save(view, order):
     order.save()
@@ -65,6 +63,7 @@ def test_an_action_refuses_a_stale_tag_and_accepts_the_current_one_once(model, s
 
 
 @pytest.mark.parametrize("change", ["save", "update_fields"])
+@pytest.mark.wide
 def test_an_action_without_a_tag_runs_and_raises_the_version(model, serve_model, change):
     send = serve_model(model, ship=action_that(CHANGES[change]), precondition_required=True)
     assert send("post", "1/ship")["ETag"] == '"2"'
@@ -72,11 +71,13 @@ def test_an_action_without_a_tag_runs_and_raises_the_version(model, serve_model,
     assert stored(model) == ("old", "shipped", 2)
 
 
+@pytest.mark.wide
 def test_an_action_without_a_tag_that_saves_nothing_keeps_the_version(model, serve_model):
     assert serve_model(model, ship=action_that(lambda *_: None))("post", "1/ship").status_code == 200
     assert stored(model) == ("old", "old", 1)
 
 
+@pytest.mark.wide
 def test_an_action_can_require_a_tag(model, serve_model):
     send = serve_model(model, ship=action_that(precondition_required=True))
     assert send("post", "1/ship").status_code == 428
@@ -85,6 +86,7 @@ def test_an_action_can_require_a_tag(model, serve_model):
 
 @pytest.mark.parametrize("headers", [{}, {"if_match": '"3"'}], ids=["no tag", "tag"])
 @pytest.mark.parametrize("lookup", ["queryset", "get_object"])
+@pytest.mark.wide
 def test_an_action_behind_a_replica_brings_nothing_old_back(replicated, serve_model, lookup, headers):
     replicated.objects.update(name="newer", version=3)
     own = {"queryset": None, "get_object": lambda _: replicated.objects.get()}
@@ -93,6 +95,7 @@ def test_an_action_behind_a_replica_brings_nothing_old_back(replicated, serve_mo
     assert stored(replicated) == ("newer", "shipped", 4)
 
 
+@pytest.mark.wide
 def test_the_version_rises_although_it_has_changed_since_the_action_loaded_it(model, serve_model):
     def save_late(view, order):
         model.objects.update(version=7)
@@ -102,6 +105,7 @@ def test_the_version_rises_although_it_has_changed_since_the_action_loaded_it(mo
     assert stored(model) == ("old", "shipped", 8)
 
 
+@pytest.mark.wide
 def test_only_with_a_tag_does_an_error_status_undo_an_action(model, serve_model):
     send = serve_model(model, ship=action_that(lambda view, order: Response(order.save(), status=402)))
     assert send("post", "1/ship", if_match='"1"').status_code == 402
@@ -110,6 +114,7 @@ def test_only_with_a_tag_does_an_error_status_undo_an_action(model, serve_model)
     assert stored(model) == ("old", "shipped", 2)
 
 
+@pytest.mark.wide
 def test_an_action_may_save_and_then_call_update(model, serve_model):
     def save_and_update(view, order):
         order.save()
@@ -119,6 +124,7 @@ def test_an_action_may_save_and_then_call_update(model, serve_model):
     assert stored(model) == ("new", "shipped", 3)
 
 
+@pytest.mark.wide
 def test_the_log_names_an_action_that_cannot_be_checked(model, serve_model, caplog):
     @action(detail=True, methods=["post"])
     def ship(view, request, pk):
@@ -132,6 +138,7 @@ def test_the_log_names_an_action_that_cannot_be_checked(model, serve_model, capl
 
 
 @pytest.mark.parametrize("serve_model", [(IdempotencyMixin,)], indirect=True)
+@pytest.mark.wide
 def test_an_action_with_a_tag_can_run_an_operation(model, serve_model, no_operations):
     @operation("tests.ship")
     def ship_order(op):
@@ -142,6 +149,7 @@ def test_an_action_with_a_tag_can_run_an_operation(model, serve_model, no_operat
     assert [send("post", "1/ship", key=key, if_match='"1"').status_code for key in "aab"] == [201, 201, 412]
 
 
+@pytest.mark.wide
 def test_of_two_concurrent_actions_with_one_tag_only_one_passes(model, serve_model):
     if connection.vendor == "sqlite":
         pytest.skip("SQLite has one writer")
