@@ -53,6 +53,9 @@ PLAIN = "storage/new_connections.py"
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
     "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_tag", "needs_check=False"),),
+    "check in a proxy": (
+        Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
+    ),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",
@@ -120,6 +123,7 @@ EXPECTED_IN = {
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
+    "check in a proxy": "tests/internals/test_python.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",

@@ -6,7 +6,7 @@ A view is refused if a replay could skip its access control, or if its keys coul
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from inspect import unwrap
 from types import FunctionType, MethodType
 from typing import Any
@@ -180,7 +180,15 @@ def find_inherited(classes: Iterable[type], name: str) -> Iterator[Any]:
 
 def mentions(method: Any, name: str) -> bool:
     """Return ``True`` if the code of a method has this global name or attribute, ``False`` otherwise."""
+    if type(method) is FunctionType:
+        return _function_mentions(method, name)
     return has_name(layers_of(method), name)
+
+
+@lru_cache(maxsize=4096)
+def _function_mentions(function: FunctionType, name: str) -> bool:
+    """Cached, because the views of a project inherit the same few methods."""
+    return has_name(layers_of(function), name)
 
 
 def find_access_decorator(*handlers: Any) -> str | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, sync_to_async
@@ -14,9 +15,8 @@ from ..claims.on_commit import report_after_commits
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_name
-from ..discovery.endpoints import READ_ONLY
-from ..discovery.protections import ninja_inspection, protections_of
-from ..discovery.views import Omission, find_unsafe_methods, inspect_view, omission_of
+from ..discovery.endpoints import Endpoint, find_endpoints
+from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import dotted_path, own_attribute
 from ..http.requests import name_in_meta
 from ..internals.django.urls import Pattern
@@ -39,22 +39,14 @@ def _describe_left_out(patterns: Iterable[Pattern], inherited: Omission | None =
         if isinstance(pattern, URLResolver):
             yield from _describe_left_out(pattern.url_patterns, omission)
         elif omission and not omission.is_intended:
-            for name in _find_unprotected(pattern.callback, omission).values():
-                yield f"  {name}: {omission.reason}"
+            for endpoint in _find_left_out(pattern.callback, omission).values():
+                yield f"  {endpoint.view}: {omission.reason}"
 
 
-def _find_unprotected(callback: Any, omission: Omission) -> dict[str, str]:
-    """Return the name of the view for each method that lacks protection. An operation of Ninja may have its own."""
-    view = inspect_view(callback)
-    if view.name.startswith(READ_ONLY):
-        return {}
-    ninja = ninja_inspection()
-    operations = ninja and ninja.find_handlers(view)
-    names = operations or dict.fromkeys(find_unsafe_methods(view), view.name)
-    methods = set(omission.methods)
-    for protection in protections_of([view]):
-        methods -= {method for _, method in protection.endpoints}
-    return {method: name for method, name in names.items() if method in methods}
+def _find_left_out(callback: Any, omission: Omission, route: str = "") -> dict[str, Endpoint]:
+    """Return the endpoint of each method that lacks protection. An operation of Ninja may have its own."""
+    view = replace(inspect_view(callback), routes=(route,), omission=omission)
+    return {each.method: each for each in find_endpoints([view]) if each.omission}
 
 
 class KeyWatcher:
@@ -63,7 +55,7 @@ class KeyWatcher:
     def __init__(self, original: Pattern, omission: Omission) -> None:
         self.original = original
         self._omission = omission
-        self._unprotected: dict[tuple[str, str], dict[str, str]] = {}
+        self._left_out: dict[tuple[str, str], dict[str, Endpoint]] = {}
 
     def __call__(self, path: str) -> ResolverMatch | None:
         match = self.original.resolve(path)
@@ -85,14 +77,14 @@ class KeyWatcher:
     def _report(self, view: Any, request: HttpRequest) -> None:
         route = getattr(request.resolver_match, "route", "")
         place = (route, dotted_path(view))
-        if place not in self._unprotected:
-            self._unprotected[place] = _find_unprotected(view, self._omission)
+        if place not in self._left_out:
+            self._left_out[place] = _find_left_out(view, self._omission, route)
         method = str(request.method)
-        name = self._unprotected[place].get(method)
-        if name is None or _needs_no_protection(route):
+        found = self._left_out[place].get(method)
+        if found is None or not found.needs_protection:
             return
         actions = own_attribute(view, "actions") or {}
-        endpoint = endpoint_name(name, actions.get(method.lower()), method)
+        endpoint = endpoint_name(found.view, actions.get(method.lower()), method)
         warn_once(
             endpoint,
             "A request to %s has a key, but protect() has left the view out, so a retry runs again. %s %s",
@@ -101,13 +93,3 @@ class KeyWatcher:
             _WAY_OUT,
         )
         report_after_commits(RequestOutcome.LEFT_OUT, endpoint)
-
-
-def _needs_no_protection(route: str) -> bool:
-    prefixes = current().UNPROTECTED
-    if not prefixes:
-        return False
-    # Only here, since it imports the admin.
-    from django.contrib.admindocs.views import simplify_regex
-
-    return simplify_regex(route).startswith(prefixes)

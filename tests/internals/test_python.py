@@ -1,5 +1,6 @@
 from functools import wraps
 
+import wrapt
 from django.views.decorators.http import require_POST
 
 from django_idempotency.internals import python
@@ -18,6 +19,15 @@ def test_a_closure_is_read_without_its_unset_variables():
 def test_wraps_does_not_hide_the_module_of_a_decorator():
     assert python.defining_module(require_POST(lambda request: None)) == require_POST.__module__
     assert python.defining_module(wraps(require_POST)(lambda: None)) == __name__
+
+
+def test_a_proxy_of_wrapt_belongs_to_the_module_of_its_wrapper():
+    def check(wrapped, instance, args, kwargs): ...
+
+    proxy = wrapt.FunctionWrapper(require_POST(lambda request: None), check)
+    assert python.defining_module(proxy) == __name__
+    assert python.wrapper_of(proxy) is check
+    assert python.wrapper_of(wrapt.ObjectProxy(proxy)) is None
 
 
 def test_code_shows_what_inner_functions_name_and_assign():
