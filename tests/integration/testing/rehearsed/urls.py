@@ -1,0 +1,84 @@
+from uuid import uuid4
+
+from django.contrib.auth.models import Group
+from django.core.mail import send_mail
+from django.db import transaction
+from django.http import JsonResponse
+from django.urls import include, path
+from rest_framework.permissions import IsAuthenticated
+from rest_framework.response import Response
+from rest_framework.viewsets import ViewSet
+
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_form
+from django_idempotency.urls import protect
+
+seen = []
+
+
+def create_row():
+    return {"id": Group.objects.create(name=uuid4()).pk}
+
+
+class Orders(ViewSet):
+    permission_classes = (IsAuthenticated,)
+
+    def create(self, request):
+        return Response(create_row(), status=201)
+
+    counted = checked = destroy = create
+
+    def upload(self, request):
+        return Response({"text": request.FILES["file"].read()})
+
+    def decline(self, request):
+        return Response(status=402)
+
+    def invalid(self, request):
+        return Response(status=400)
+
+    def token(self, request):
+        return Response({"token": "f00dfeedf00dfeedf00dfeedf00dfeedf00dfeed"})
+
+    def durable(self, request):
+        with transaction.atomic(durable=True):
+            return Response(create_row())
+
+    def deactivate(self, request):
+        request.user.is_active = False
+        request.user.save()
+        return Response()
+
+
+@idempotent_view
+async def echo(request):
+    return JsonResponse({"body": request.body.decode()})
+
+
+@idempotent_view(key=from_form)
+def form(request):
+    return JsonResponse({})
+
+
+def contact(request):
+    return JsonResponse({})
+
+
+def unprotected(request):
+    send_mail("Thanks", "", None, ["customer@example.com"])
+    return JsonResponse(create_row())
+
+
+def visit(request):
+    seen.append((request.headers.get("Idempotency-Key"), request.COOKIES.get("visits"), request.body))
+    response = JsonResponse({})
+    response.set_cookie("visits", len(seen))
+    return response
+
+
+ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "token", "durable", "deactivate"]
+api = [path(action, Orders.as_view({"post": action, "delete": "destroy"})) for action in ACTIONS]
+urlpatterns = [
+    path("", protect(include([*api, path("contact", contact)]))),
+    *(path(view.__name__, view) for view in (echo, form, unprotected, visit)),
+]

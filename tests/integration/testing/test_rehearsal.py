@@ -1,0 +1,93 @@
+"""IDEMPOTENCY_REHEARSE, under the real test runners. The tests in ``rehearsed/cases.py`` must pass under each."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import django_idempotency
+
+pytestmark = pytest.mark.wide
+
+PYTEST = ["-m", "pytest", "rehearsed/cases.py"]
+DJANGO = ["-m", "django", "test", "rehearsed.cases"]
+
+EXPECTED = {
+    "Orders:create:POST": "replayed",
+    "Orders:upload:POST": "replayed",
+    "Orders:decline:POST": "replayed",
+    "Orders:token:POST": "replayed",
+    "echo:POST": "replayed",
+    "Orders:counted:POST": "not tried: its test counts or logs queries, and a key would add some",
+    "Orders:invalid:POST": "not tried: no request succeeded",
+    "form:POST": "not tried: it does not read its key from the Idempotency-Key header",
+    "Orders:destroy:DELETE": "ran twice: 201, then 201; DELETE is not in METHODS",
+    "unprotected:POST": "ran twice: 200, then 200; it is not protected",
+    "visit:POST": "ran twice: 200, then 200; it is not protected",
+    "Orders:durable:POST": "failed: RuntimeError with a key",
+    "Orders:deactivate:POST": "refused: 200, then 403; the retry did not get the first response",
+    "contact:POST": "refused: 403 with a key",
+}
+
+VISIT = """
+import django, django.test.utils
+django.setup()
+{prepare}
+from rehearsed.urls import seen
+django.test.Client().generic("POST", "/visit")
+assert seen == [(None, None, b"")], seen
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    shutil.copytree(Path(__file__).with_name("rehearsed"), tmp_path / "rehearsed")
+
+    def run(*arguments, switch="1"):
+        environment = {
+            **os.environ,
+            "DJANGO_SETTINGS_MODULE": "rehearsed.settings",
+            "IDEMPOTENCY_REHEARSE": switch,
+            "PYTEST_ADDOPTS": "",
+            "PYTHONPATH": str(Path(django_idempotency.__file__).parents[1]),
+            "TMPDIR": str(tmp_path),
+        }
+        command = [sys.executable, *arguments]
+        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert list(tmp_path.glob("idempotency-rehearsal-*")) == []
+        return done.stderr
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "runner",
+    [
+        pytest.param(DJANGO, id="django"),
+        pytest.param([*DJANGO, "--parallel=2"], id="parallel"),
+        pytest.param(PYTEST, id="pytest", marks=pytest.mark.full),
+        pytest.param([*PYTEST, "-n2"], id="xdist", marks=pytest.mark.full),
+    ],
+)
+def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
+    _, listing = run(*runner).split("Idempotency rehearsal\n")
+
+    without_warnings = re.sub(r"    warned: .*\n", "", listing)
+    entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
+    assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
+    assert "Endpoints: 5 replayed, 3 not tried, 3 ran twice, " in listing
+    assert "Orders:token:POST\n    replayed\n    warned: " in listing
+    assert "f00dfeed" not in listing
+
+
+def test_nothing_is_rehearsed_outside_a_test_run(run):
+    assert "no test has sent a write" in run("-c", VISIT.format(prepare=""))
+
+
+def test_nothing_is_rehearsed_with_the_switch_off(run):
+    assert run("-c", VISIT.format(prepare="django.test.utils.setup_test_environment()"), switch="0") == ""
