@@ -94,7 +94,7 @@ class PreconditionMixin(_Base):
         for name in _CHANGES.values() if isinstance(self, ViewSetMixin) else _CHANGES:
             if handler := getattr(self, name, None):
                 setattr(self, name, self._make_conditional(handler))
-        for name in _find_writing_actions(type(self)):  # type: ignore[arg-type]
+        for name in _find_writing_actions(type(self)):
             setattr(self, name, self._make_action_conditional(getattr(self, name)))
         # A router passes the arguments of @action. The attribute of the class is for update and destroy.
         self._action_requires_tag = bool(kwargs.get("precondition_required"))
@@ -369,7 +369,7 @@ def _find_writing_actions(cls: type) -> set[str]:
     names = set()
     if issubclass(cls, ViewSetMixin):
         for action in cls.get_extra_actions():
-            for method, name in action.mapping.items():
+            for method, name in action.mapping.items():  # type: ignore[attr-defined]
                 if method.upper() in UNSAFE_METHODS:
                     names.add(name)
     return names

@@ -21,6 +21,7 @@ TOKEN = "9944b09199c62bcf9418ad846dd0e4bb"
 @pytest.fixture
 def warned(caplog, monkeypatch):
     monkeypatch.setattr(secrets, "_seen", Counter())
+    monkeypatch.setattr(secrets, "_next_sample", Counter())
     monkeypatch.setattr(noticed, "receivers", [])
     return lambda: [message for message in caplog.messages if "clear text" in message]
 
@@ -62,6 +63,12 @@ def test_a_setting_can_end_the_warning_of_a_token(site, warned, settings, settin
     site.add(function(returning({"token": TOKEN}), {}))
     send(site, [1])
     assert warned() == []
+
+
+def test_a_token_at_the_end_of_a_large_first_response_is_found(site, warned):
+    site.add(function(returning({"note": "x" * 100_000, "token": TOKEN}), {}))
+    send(site, [1])
+    assert len(warned()) == 1
 
 
 def test_an_error_about_a_token_is_no_secret(site, warned):

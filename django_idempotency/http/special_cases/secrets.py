@@ -12,6 +12,7 @@ from ...core.states import RecordedResponse
 from ...notices import noticed, warn_once
 
 _FIRST_RESPONSES = 10
+_SMALL_BODY = 4096
 _SHORTEST_GAP = 100
 _BYTES_PER_SKIPPED_RESPONSE = 8
 
@@ -49,7 +50,8 @@ def _take_sample(endpoint: str, size: int) -> bool:
     if noticed.receivers:  # A test must not depend on the requests before it.
         return True
     number = _seen[endpoint] = _seen[endpoint] + 1
-    if _FIRST_RESPONSES < number < _next_sample[endpoint]:
+    is_early_and_small = number <= _FIRST_RESPONSES and size <= _SMALL_BODY
+    if not is_early_and_small and number < _next_sample[endpoint]:
         return False
     _next_sample[endpoint] = number + _SHORTEST_GAP + size // _BYTES_PER_SKIPPED_RESPONSE
     return True
