@@ -1,8 +1,7 @@
 """The checks of ``manage.py check``. docs/reference/checks.md lists them.
 
 They read the settings, the routers and the URLconf. With ``--database default`` they also ask the server. Both
-``discovery`` and ``storage.inspection`` collect the facts, and the modules here judge them. Only ``early_tasks`` looks
-at requests, and writes to the log.
+``discovery`` and ``storage.inspection`` collect the facts, and the modules here judge them.
 """
 
 from __future__ import annotations
