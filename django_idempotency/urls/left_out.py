@@ -18,9 +18,9 @@ from ..core.scope import endpoint_name
 from ..discovery.endpoints import Endpoint, find_endpoints
 from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import dotted_path, own_attribute
-from ..http.requests import name_in_meta
 from ..internals.django.urls import Pattern
 from ..internals.proxies import ViewProxy
+from ..keys import name_in_meta
 from ..notices import warn_once
 
 _WAY_OUT = "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in exclude."
