@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from typing import Any
+
+from ..core.contexts import contextmanager
 
 
 def lookup_argument(view: Any) -> str:
@@ -30,3 +33,14 @@ def write_alias(view: Any) -> str:
 def find_serializer(response: object) -> Any:
     """Return the serializer that has made the data of a response, or None."""
     return getattr(getattr(response, "data", None), "serializer", None)
+
+
+@contextmanager
+def replace_method(view: object, name: str, replacement: Callable[..., Any]) -> Iterator[None]:
+    """Replace a method on the instance. A method of the mixin would be skipped by overrides without ``super()``."""
+    original = getattr(view, name)
+    setattr(view, name, replacement)
+    try:
+        yield
+    finally:
+        setattr(view, name, original)

@@ -3,35 +3,30 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from copy import copy
-from dataclasses import dataclass
-from functools import cache, partial, wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist, ValidationError as InvalidValue
-from django.db import DEFAULT_DB_ALIAS, IntegrityError, router, transaction
-from django.db.models import Field, Manager, Model, QuerySet
+from django.db import IntegrityError, router, transaction
+from django.db.models import Field, Model
 from rest_framework.exceptions import APIException, ValidationError
 from rest_framework.request import Request
 from rest_framework.response import Response
 from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
-from ..claims.claim import find_current_claim
-from ..claims.phased import PhasedClaim
-from ..core.contexts import contextmanager
 from ..core.policy import UNSAFE_METHODS
-from ..core.scope import endpoint_name, endpoint_of
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
-from ..notices import warn_once
+from .actions import RunningAction, find_writing_actions
 from .chosen_ids import find_id_fields, refuse_overwriting
 from .etags import read_versions, set_cacheable_etag
-from .objects import find_serializer, has_queryset, lookup_argument, read_from, write_alias
-from .saves import increment_on_save, prepare_field
+from .objects import find_serializer, has_queryset, lookup_argument, read_from, replace_method, write_alias
+from .saves import increment_on_save
 from .schema import show_contract
-from .versions import LockedVersion, find_version_field, reload_if_stale
+from .versions import LockedVersion, find_version_field
 
 if TYPE_CHECKING:
     from rest_framework.generics import GenericAPIView
@@ -59,19 +54,6 @@ class PreconditionRequired(APIException):
 _EXISTS = "The object exists. To change it, send its ETag in If-Match, and no If-None-Match."
 
 
-@dataclass
-class _RunningAction:
-    """What is known of an extra action while it runs.
-
-    :param version_fields: those of the objects that it has loaded.
-    :param checked: the version that has met the precondition of the request, if its row is still locked.
-    """
-
-    needs_check: bool
-    version_fields: set[Field[Any, Any]]
-    checked: LockedVersion | None = None
-
-
 # No docstring, which drf-spectacular would publish. The text is in docs/how-to/preconditions.md.
 class PreconditionMixin(_Base):
     version_field = "version"
@@ -81,7 +63,7 @@ class PreconditionMixin(_Base):
     _is_changing = False
     _has_changed = False
     _last_serializer: Any = None
-    _running_action: _RunningAction | None = None
+    _running_action: RunningAction | None = None
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -94,7 +76,7 @@ class PreconditionMixin(_Base):
         for name in _CHANGES.values() if isinstance(self, ViewSetMixin) else _CHANGES:
             if handler := getattr(self, name, None):
                 setattr(self, name, self._make_conditional(handler))
-        for name in _find_writing_actions(type(self)):
+        for name in find_writing_actions(type(self)):
             setattr(self, name, self._make_action_conditional(getattr(self, name)))
         # A router passes the arguments of @action. The attribute of the class is for update and destroy.
         self._action_requires_tag = bool(kwargs.get("precondition_required"))
@@ -181,7 +163,7 @@ class PreconditionMixin(_Base):
             return self._create()
         get_queryset = self.get_queryset
         alias = write_alias(self) if has_queryset(self) else None
-        with _replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
+        with replace_method(self, "get_queryset", lambda *a, **kw: read_from(alias, get_queryset(*a, **kw))):
             # The queryset may use select_for_update(), which needs a transaction. It gets a separate one, because
             # SQLite lets the transaction below wait for other writers only if it begins with a write.
             with transaction.atomic(using=alias):
@@ -217,7 +199,7 @@ class PreconditionMixin(_Base):
     def _run_handler(self, handle: Callable[[], Response], version: LockedVersion, alias: str) -> Response:
         version.begin_change()
         get_object = self.get_object  # An override may read from a replica or a cache.
-        with _replace_method(self, "get_object", lambda *a, **kw: version.update_instance(get_object(*a, **kw))):
+        with replace_method(self, "get_object", lambda *a, **kw: version.update_instance(get_object(*a, **kw))):
             response = handle()
         self._has_changed = self._finish_change(response, version, alias)
         return response
@@ -242,79 +224,32 @@ class PreconditionMixin(_Base):
             has_tag = "If-Match" in self.request.headers
             if self._action_requires_tag and not has_tag:
                 raise PreconditionRequired
-            action = self._running_action = _RunningAction(needs_check=has_tag, version_fields=set())
-            # Only the action knows how to find its object, so the check waits until it asks for it.
-            get_object = partial(self._load_for_action, action, self.get_object)
+            action = RunningAction(self, self._lock_and_check, needs_check=has_tag)
+            self._running_action = action
             try:
-                with _replace_method(self, "get_object", get_object), increment_on_save(action.version_fields):
-                    return self._run_action(action, handle)
+                return self._run_action(action, handle)
             finally:
                 self._running_action = None
 
         return conditional
 
-    def _run_action(self, action: _RunningAction, handle: Callable[[], Response]) -> Response:
-        claim = find_current_claim()
-        is_phased = isinstance(claim, PhasedClaim)
-        if isinstance(claim, PhasedClaim) and claim.progress:
-            action.needs_check = False  # The first attempt has passed, and its phases may have raised the version.
-        if action.needs_check and not is_phased:
-            alias = self._find_write_alias()
-            with transaction.atomic(using=alias):
-                response = handle()
-                if action.checked:
-                    self._finish_change(response, action.checked, alias)
-        else:
-            response = handle()  # An operation commits by itself, and so may an action without a tag.
-        if action.needs_check and response.status_code < 400 and getattr(self, "detail", False):
-            self._warn_of_unchecked_tag()
+    def _run_action(self, action: RunningAction, handle: Callable[[], Response]) -> Response:
+        get_object = self.get_object
+
+        # Only the action knows how to find its object, so the check waits until it asks for it.
+        def load(*args: Any, **kwargs: Any) -> Any:
+            if self._is_changing:  # update() and destroy() check by themselves.
+                return get_object(*args, **kwargs)
+            return action.load(partial(get_object, *args, **kwargs))
+
+        with replace_method(self, "get_object", load):
+            response = action.run(handle)
+        if action.checked and response.status_code < 400:
+            self._show_stored_version(response, action.checked)
         shown = self._find_shown_instance(response)
         if any(isinstance(shown, field.model) for field in action.version_fields):
             self._has_changed = isinstance(getattr(shown, self.version_field), int)  # It may be an expression.
         return response
-
-    def _find_write_alias(self) -> str:
-        if has_queryset(self):
-            return write_alias(self)
-        options = getattr(self.serializer_class, "Meta", None)
-        model = getattr(options, "model", None)
-        return router.db_for_write(model) if model else DEFAULT_DB_ALIAS
-
-    def _load_for_action(
-        self, action: _RunningAction, get_object: Callable[..., Any], /, *args: Any, **kwargs: Any
-    ) -> Any:
-        """Return the object as the primary has it. The first call checks the precondition."""
-        if self._is_changing:  # update() and destroy() do both.
-            return get_object(*args, **kwargs)
-        with _replace_method(self, "get_queryset", partial(_read_from_primary, self.get_queryset)):
-            instance = get_object(*args, **kwargs)
-        if not isinstance(instance, Model):
-            return instance
-        field = find_version_field(instance, self.version_field)
-        if field is None:
-            return instance
-        model = instance.__class__  # not type(): request.user is a lazy object
-        alias = router.db_for_write(model, instance=instance)
-        if action.needs_check:
-            with transaction.atomic(using=alias):  # In PHASED mode there is no other.
-                version = self._lock_and_check(instance, alias)
-            if not transaction.get_autocommit(using=alias):
-                action.checked = version
-        reload_if_stale(instance, field, alias)
-        prepare_field(field, model)
-        action.version_fields.add(field)
-        return instance
-
-    def _warn_of_unchecked_tag(self) -> None:
-        warning = "%s has ignored If-Match. Let the action load an object with a version by self.get_object()."
-        claim = find_current_claim()
-        if claim is None:
-            view = f"{type(self).__module__}.{type(self).__qualname__}"
-            endpoint = endpoint_name(view, getattr(self, "action", None), str(self.request.method))
-            warn_once(endpoint, warning, endpoint)
-        else:
-            endpoint = endpoint_of(claim.row.scope)
-            claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))
 
     def _show_stored_version(self, response: Response, version: LockedVersion) -> None:
         """Correct the response if the row has another version than the handler knew, for example from a trigger."""
@@ -361,33 +296,3 @@ class PreconditionMixin(_Base):
             return field.clean(self.kwargs[lookup_argument(self)], None)
         except InvalidValue as error:
             raise ValidationError({field.name: error.messages}) from error
-
-
-@cache
-def _find_writing_actions(cls: type) -> set[str]:
-    """Return the names of the handlers that extra actions have for unsafe methods."""
-    names = set()
-    if issubclass(cls, ViewSetMixin):
-        for action in cls.get_extra_actions():
-            for method, name in action.mapping.items():  # type: ignore[attr-defined]
-                if method.upper() in UNSAFE_METHODS:
-                    names.add(name)
-    return names
-
-
-def _read_from_primary(get_queryset: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    queryset = get_queryset(*args, **kwargs)
-    if not isinstance(queryset, QuerySet | Manager):
-        return queryset
-    return read_from(queryset.select_for_update().db, queryset)  # A queryset that locks is routed as a write.
-
-
-@contextmanager
-def _replace_method(view: object, name: str, replacement: Callable[..., Any]) -> Iterator[None]:
-    """Replace a method on the instance. A method of the mixin would be skipped by overrides without ``super()``."""
-    original = getattr(view, name)
-    setattr(view, name, replacement)
-    try:
-        yield
-    finally:
-        setattr(view, name, original)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.db import connections
+from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
 
@@ -38,13 +38,12 @@ class LockedVersion:
         self._pk = field.model._meta.pk.value_from_object(instance)
         self._row = field.model._base_manager.using(alias).filter(pk=self._pk).order_by("pk")
         features = connections[alias].features
-        if not features.has_select_for_update:
-            # SQLite locks the database for any UPDATE. This one matches no row, so it fires no trigger.
-            self._row.filter(**{field.name: None}).update(**{field.name: 0})
+        self._lock_sqlite()
         locked = self._row.select_for_update(no_key=features.has_select_for_no_key_update)
         self._stored = locked.values_list(field.name, flat=True)
         self.original: int = self._stored.get()
         self.current = self.original
+        self._before_reservation: int | None = None
 
     def begin_change(self) -> None:
         """Increment the version, so that the handler saves and shows the new one."""
@@ -71,6 +70,28 @@ class LockedVersion:
                 self._increment()
             setattr(self._instance, self._field.attname, self.current)
 
+    def reserve(self) -> None:
+        """Increment the version in the row alone, so that its tag passes no second time when the lock has ended."""
+        if isinstance(self._field, IntegerField):  # The fields of django-concurrency refuse the second save().
+            self._increment()
+            transaction.on_commit(self._note_reservation, using=self._alias)
+
+    def _note_reservation(self) -> None:
+        self._before_reservation = self.original
+        self.original = self.current  # Others can read it with the old content, so the change must raise it again.
+
+    def finish_action(self, *, has_succeeded: bool) -> None:
+        """Raise the version after a success. After a failure that has saved nothing, let the tag pass again."""
+        if connections[self._alias].in_atomic_block and transaction.get_rollback(using=self._alias):
+            return
+        if has_succeeded:
+            with transaction.atomic(using=self._alias):
+                self._lock_sqlite()
+                self.finish_change()
+        elif self._before_reservation is not None:
+            unchanged = self._row.filter(**{self._field.name: self.original})
+            unchanged.update(**{self._field.name: self._before_reservation})
+
     def is_same_row(self, instance: object) -> bool:
         """Return ``True`` for an instance of the locked row, ``False`` otherwise."""
         model = self._field.model
@@ -79,3 +100,8 @@ class LockedVersion:
     def _increment(self) -> None:
         self._row.update(**{self._field.name: self.original + 1})
         self.current = self._stored.get()  # A trigger may have stored another number.
+
+    def _lock_sqlite(self) -> None:
+        if not connections[self._alias].features.has_select_for_update:
+            # SQLite locks the database for any UPDATE. This one matches no row, so it fires no trigger.
+            self._row.filter(**{self._field.name: None}).update(**{self._field.name: 0})
