@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 import sys
 from base64 import urlsafe_b64decode
@@ -26,10 +25,10 @@ from django.utils.encoding import force_str
 from django.utils.module_loading import import_string
 
 from .internals.django.requests import would_authenticate
+from .notices import warn_once
 
 __all__ = ["by_credential", "by_user", "by_user_or_session", "name_user", "remember_guest"]
 
-logger = logging.getLogger("django_idempotency")
 
 _NOBODY = frozenset({"", "b''", "None", "0"})
 """The primary keys, as text, of users that were made from a token without an id. All of them would be one caller."""
@@ -289,11 +288,16 @@ def _is_web_token(text: str) -> bool:
 
 
 @cache
-def _warn_if_shared(credential: Any) -> None:
+def _is_one_per_user(credential: Any) -> bool:
     fields = credential._meta.get_fields() if issubclass(credential, Model) else ()  # noqa: SLF001 - documented
     users = [each.related_model for each in fields if each.one_to_one and each.related_model]
-    if not any(user._meta.label == settings.AUTH_USER_MODEL for user in users):  # noqa: SLF001
-        logger.warning(
+    return any(user._meta.label == settings.AUTH_USER_MODEL for user in users)  # noqa: SLF001
+
+
+def _warn_if_shared(credential: Any) -> None:
+    if not _is_one_per_user(credential):
+        warn_once(
+            "endpoints with the default scope",
             "Several credentials (%s) can belong to one user, and then share idempotency keys and responses. If they "
             "are different callers that never renew theirs, set IDEMPOTENCY['SCOPE'] to by_credential of "
             "django_idempotency.scopes, otherwise to by_user. Applications that act for a user by OAuth need a scope "

@@ -174,11 +174,9 @@ def own_leases() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def own_warnings() -> None:
     """A warning that an earlier test has caused would not be logged again."""
-    from django_idempotency.http.special_cases.tenants import first_hosts
     from django_idempotency.notices import forget_warnings
 
     forget_warnings()
-    first_hosts.clear()
 
 
 @pytest.fixture(autouse=True)

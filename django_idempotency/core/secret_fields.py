@@ -40,6 +40,9 @@ _SHORTEST_SECRET = 6
 _SENTENCE_OR_MASK = re.compile(r"\s|\*\*\*|•|…|\.\.\.|redacted", re.IGNORECASE)
 _PREFIXES_OF_SECRETS = ("-----BEGIN ", "Bearer ", "Token ")
 
+_FOR_THE_BROWSER = re.compile(r"(pi|seti|cs)_\w+_secret_")
+"""Stripe's ``client_secret`` lets a browser finish one payment, and a retry needs it."""
+
 
 def find_secret_field(body: bytes) -> str | None:
     """Return the name of a field that holds a credential, or None. It is a name from this module, in snake case."""
@@ -79,5 +82,7 @@ def _search_object(fields: dict[str, Any]) -> str | None:
 
 def _may_be_secret(value: object) -> bool:
     if not isinstance(value, str) or len(value) < _SHORTEST_SECRET:
+        return False
+    if _FOR_THE_BROWSER.match(value):
         return False
     return value.startswith(_PREFIXES_OF_SECRETS) or not _SENTENCE_OR_MASK.search(value)

@@ -6,7 +6,6 @@ with it, only its globals say whose it is.
 
 from __future__ import annotations
 
-import dis
 from collections.abc import Collection, Iterable, Iterator
 from inspect import currentframe, unwrap
 from types import CodeType, FunctionType
@@ -62,16 +61,6 @@ def has_name(functions: Iterable[Any], name: str) -> bool:
 def calls_super(function: FunctionType) -> bool:
     # Datadog replaces its code, but not its free variables.
     return "super" in function.__code__.co_names or "__class__" in function.__code__.co_freevars
-
-
-def words_of(code: CodeType) -> set[str]:
-    """Return the outer names, attributes and whole strings that code uses. Unlike its source, they hold no comment."""
-    return {*code.co_names, *code.co_freevars, *(each for each in code.co_consts if isinstance(each, str))}
-
-
-def assigned_attributes(code: CodeType) -> set[str]:
-    """Much middleware reads ``request.urlconf``, and names alone do not tell which one sets it."""
-    return {each.argval for each in dis.get_instructions(code) if each.opname == "STORE_ATTR"}
 
 
 def stack_level_outside(packages: Collection[str]) -> int:

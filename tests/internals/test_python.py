@@ -30,14 +30,11 @@ def test_a_proxy_of_wrapt_belongs_to_the_module_of_its_wrapper():
     assert python.wrapper_of(wrapt.ObjectProxy(proxy)) is None
 
 
-def test_code_shows_what_inner_functions_name_and_assign():
+def test_code_shows_what_inner_functions_name():
     def outer():
         def inner(request):
             request.shop = request.headers["Host"]  # get_host
 
-    _, code = python.codes_of([outer])
-    assert python.words_of(code) == {"shop", "headers", "Host"}
-    assert python.assigned_attributes(code) == {"shop"}
     assert python.has_name([outer], "headers")
     assert not python.has_name([outer], "Host")
 

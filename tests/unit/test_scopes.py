@@ -16,6 +16,7 @@ from django.test.utils import isolate_apps
 
 from django_idempotency import scopes
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.notices import forget_warnings
 from django_idempotency.recovery.display import describe_caller
 from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
 from tests.support.tables import each
@@ -224,7 +225,7 @@ def test_a_session_or_a_web_token_counts_for_its_user():
 
 @each("key", [ApiKey(pk="secret"), PartnerKey(pk="secret"), "secret"])
 def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
-    scopes._warn_if_shared.cache_clear()
+    forget_warnings()
     caplog.clear()
     for _ in range(2):
         assert caller_of(request(User(pk=7), key)) == "auth.user:7"

@@ -15,6 +15,7 @@ VALUE = "9944b09199c62bcf9418ad846dd0e4bb"
         ({"id": 1, "key": "4F9DAouzURLb", "user": {"id": 1}, "allowed_ips": [], "token": VALUE}, "token"),
         ([{"token": None}, {"token": VALUE}], "token"),
         ({"data": {"login": {"accessToken": f"Bearer {VALUE}"}}}, "access_token"),
+        ({"client_secret": VALUE}, "client_secret"),
         ({"API-Key": VALUE}, "api_key"),
         ({"refresh": "eyJhbGciOiJIUzI1NiJ9.e30.abc"}, "refresh"),
         ({"results": [{"token": VALUE}]}, "token"),
@@ -29,6 +30,7 @@ def test_a_credential_is_found_at_any_depth_and_in_any_spelling(document, field)
     [
         {"key": VALUE, "idempotency_key": VALUE, "public_key": VALUE},
         {"next_page_token": VALUE, "nextToken": VALUE, "continuation_token": VALUE},
+        {"client_secret": f"pi_3Mtw_secret_{VALUE}"},
         {"pagination": {"token": VALUE}},
         {"results": [], "token": VALUE},
         {"token": None, "secret": True, "password": "", "api_key": 12345678},

@@ -19,34 +19,23 @@ ADVICE = (
 _CHECK = "django_idempotency.W042"
 """It says the same where the settings show it, so one entry silences both."""
 
-first_hosts: dict[str, str] = {}
-"""For each endpoint, the host of its first request with a key in this process."""
-
 
 def warn_if_tenants_share_keys(plan: Plan, request: HttpRequest, keyed: KeyedRequest) -> None:
-    if getattr(request, "tenant", None) is not None and not keyed.content.headers:  # A header may name the tenant.
-        seen = "with request.tenant"
-    elif _is_at_second_host(plan.endpoint, request) and "host" not in plan.policy.fingerprint.headers:
-        seen = "at several hosts"
-    else:
+    if getattr(request, "tenant", None) is None:  # Several hosts prove nothing: they may be aliases.
+        return
+    if keyed.content.headers:  # A header may name the tenant.
         return
     if _CHECK not in settings.SILENCED_SYSTEM_CHECKS and _has_generic_scope(plan, keyed):
         warn_once(
             plan.endpoint,
-            "%s gets requests %s, and the scope of its keys names only the caller. A user of two tenants could get the "
+            "%s gets requests with request.tenant, and the scope of its keys names only the caller. "
+            "A user of two tenants could get the "
             "response of the wrong one. %s If there are no tenants, or the URL or the fingerprint names them, add %r "
             "to SILENCED_SYSTEM_CHECKS.",
             plan.endpoint,
-            seen,
             ADVICE,
             _CHECK,
         )
-
-
-def _is_at_second_host(endpoint: str, request: HttpRequest) -> bool:
-    # Not get_host(), which may refuse a request that the view would answer.
-    host = request.META.get("HTTP_X_FORWARDED_HOST") or request.META.get("HTTP_HOST")
-    return host is not None and first_hosts.setdefault(endpoint, host) != host
 
 
 def _has_generic_scope(plan: Plan, keyed: KeyedRequest) -> bool:

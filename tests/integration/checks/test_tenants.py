@@ -52,14 +52,14 @@ def warnings_at(of_views, settings, client, django_user_model, caplog):
     return post
 
 
-def test_a_middleware_that_only_reads_the_host_causes_no_warning(warnings_at):
-    assert warnings_at(ProtectedView.as_view(), "a.test", "a.test") == []
+def test_aliases_of_a_host_cause_no_warning(warnings_at):
+    assert warnings_at(ProtectedView.as_view(), "a.test", "www.a.test") == []
 
 
 @pytest.mark.parametrize("scope", [None, by_user_or_session])
-def test_requests_at_several_hosts_are_logged_once_with_the_way_out(warnings_at, scope):
-    (warning,) = warnings_at(idempotent_view(scope=scope)(plain_view), "a.test", "b.test", "c.test")
-    assert "plain_view:POST gets requests at several hosts" in warning
+def test_requests_with_a_tenant_are_logged_once_with_the_way_out(warnings_at, scope):
+    (warning,) = warnings_at(idempotent_view(scope=scope)(plain_view), "a.test", "tenant.test", "tenant.test")
+    assert "plain_view:POST gets requests with request.tenant" in warning
     assert "IDEMPOTENCY['SCOPE']" in warning
 
 
