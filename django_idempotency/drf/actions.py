@@ -6,11 +6,13 @@ The action gets no transaction from us: it may commit by itself, or keep what it
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from functools import cache, partial
 from typing import Any
 
 from django.db import connections, router, transaction
 from django.db.models import Field, Manager, Model, QuerySet
+from django.db.models.signals import pre_save
 from rest_framework.response import Response
 from rest_framework.viewsets import ViewSetMixin
 
@@ -19,9 +21,12 @@ from ..claims.phased import PhasedClaim
 from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name, endpoint_of
 from ..notices import warn_once
+from .etags import PreconditionFailed
 from .objects import read_from, replace_method
 from .saves import increment_on_save, prepare_field
 from .versions import LockedVersion, find_version_field, reload_if_stale
+
+_running: ContextVar[RunningAction | None] = ContextVar("django_idempotency_action", default=None)
 
 
 class RunningAction:
@@ -36,19 +41,22 @@ class RunningAction:
         """Those of the objects that the action has loaded."""
         self.checked: LockedVersion | None = None
         """The version that has met the precondition of the request."""
+        self.needs_second_check = False
+        """Whether the lock has ended with the check, and the action has not saved the row yet."""
 
     def run(self, handle: Callable[[], Response]) -> Response:
         claim = find_current_claim()
         if isinstance(claim, PhasedClaim) and claim.progress:
             self.needs_check = False  # The first attempt has passed, and its phases may have raised the version.
-        has_succeeded = False
+        outer = _running.set(self)
         try:
             with increment_on_save(self.version_fields):
                 response = handle()
-            has_succeeded = response.status_code < 400
         finally:
-            if self.checked:
-                self.checked.finish_action(has_succeeded=has_succeeded)
+            _running.reset(outer)
+        has_succeeded = response.status_code < 400
+        if self.checked and has_succeeded:
+            self.checked.finish_action()
         if self.needs_check and has_succeeded and getattr(self._view, "detail", False):
             self._warn_of_unchecked_tag()
         return response
@@ -74,13 +82,24 @@ class RunningAction:
         return instance
 
     def _check(self, instance: Model, field: Field[Any, Any], alias: str) -> None:
-        is_phased = isinstance(find_current_claim(), PhasedClaim)
-        keeps_lock = alias in self._aliases_in_transaction and not is_phased
         with transaction.atomic(using=alias):
             self.checked = self._lock_and_check(instance, alias)
             reload_if_stale(instance, field, alias)
-            if not keeps_lock:
-                self.checked.reserve()
+        if alias not in self._aliases_in_transaction and self._view.request.headers["If-Match"].strip() != "*":
+            self.needs_second_check = True
+            pre_save.connect(_check_before_save, sender=instance.__class__)
+
+    def check_again(self, instance: Model) -> None:
+        """:raises PreconditionFailed: somebody has changed the row between the check and its first ``save()``."""
+        checked = self.checked
+        if not self.needs_second_check or checked is None or not checked.is_same_row(instance):
+            return
+        self.needs_second_check = False
+        claim = find_current_claim()
+        if isinstance(claim, PhasedClaim) and claim.progress:
+            return  # An operation that has begun may have charged a card, and must finish.
+        if not checked.increment_if_unchanged():
+            raise PreconditionFailed
 
     def _warn_of_unchecked_tag(self) -> None:
         warning = "%s has ignored If-Match. Let the action load an object with a version by self.get_object()."
@@ -92,6 +111,12 @@ class RunningAction:
         else:
             endpoint = endpoint_of(claim.row.scope)
             claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))
+
+
+def _check_before_save(instance: Model, **_: object) -> None:
+    action = _running.get()
+    if action is not None:
+        action.check_again(instance)
 
 
 @cache

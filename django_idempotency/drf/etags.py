@@ -11,10 +11,17 @@ from django.http.response import HttpResponseBase
 from django.template.response import SimpleTemplateResponse
 from django.utils.crypto import salted_hmac
 from django.utils.http import parse_etags
+from rest_framework.exceptions import APIException
 from rest_framework.request import Request
 
 # Compression makes a tag weak, or appends the encoding to it. The tag still names the same version.
 _TAG = re.compile(r'(?:W/)?"(?P<version>-?[0-9]+)(?:[-;].*)?"')
+
+
+class PreconditionFailed(APIException):
+    status_code = 412
+    default_code = "precondition_failed"
+    default_detail = "The object has another version. Get it again, and send its ETag in If-Match, with the quotes."
 
 
 def read_versions(request: Request, header: str) -> set[str] | None:

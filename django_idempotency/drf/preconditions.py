@@ -22,7 +22,7 @@ from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
 from .actions import RunningAction, find_writing_actions
 from .chosen_ids import find_id_fields, refuse_overwriting
-from .etags import read_versions, set_cacheable_etag
+from .etags import PreconditionFailed, read_versions, set_cacheable_etag
 from .objects import find_serializer, has_queryset, lookup_argument, read_from, replace_method, write_alias
 from .saves import increment_on_save
 from .schema import show_contract
@@ -37,12 +37,6 @@ else:
 
 _READS = ("GET", "HEAD")
 _CHANGES = {"put": "update", "patch": "partial_update", "delete": "destroy"}
-
-
-class PreconditionFailed(APIException):
-    status_code = 412
-    default_code = "precondition_failed"
-    default_detail = "The object has another version. Get it again, and send its ETag in If-Match, with the quotes."
 
 
 class PreconditionRequired(APIException):
@@ -178,11 +172,11 @@ class PreconditionMixin(_Base):
         except ObjectDoesNotExist:
             raise PreconditionFailed from None
         action = self._running_action
-        if action and action.checked and action.checked.is_same_row(instance):
+        if action and action.checked and action.checked.is_same_row(instance) and not action.needs_second_check:
             return version  # The action itself may have raised the version since.
         self._check_preconditions(version.original)
         if action:
-            action.needs_check = False
+            action.needs_check = action.needs_second_check = False
         return version
 
     def _check_preconditions(self, version: int) -> None:

@@ -43,7 +43,6 @@ class LockedVersion:
         self._stored = locked.values_list(field.name, flat=True)
         self.original: int = self._stored.get()
         self.current = self.original
-        self._before_reservation: int | None = None
 
     def begin_change(self) -> None:
         """Increment the version, so that the handler saves and shows the new one."""
@@ -70,27 +69,20 @@ class LockedVersion:
                 self._increment()
             setattr(self._instance, self._field.attname, self.current)
 
-    def reserve(self) -> None:
-        """Increment the version in the row alone, so that its tag passes no second time when the lock has ended."""
-        if isinstance(self._field, IntegerField):  # The fields of django-concurrency refuse the second save().
-            self._increment()
-            transaction.on_commit(self._note_reservation, using=self._alias)
+    def increment_if_unchanged(self) -> bool:
+        """Return ``False`` if somebody has changed the row since the lock ended, ``True`` otherwise."""
+        if not isinstance(self._field, IntegerField):
+            return True  # The fields of django-concurrency make this comparison in save().
+        unchanged = self._row.filter(**{self._field.name: self.original})
+        return bool(unchanged.update(**{self._field.name: self.original + 1}))
 
-    def _note_reservation(self) -> None:
-        self._before_reservation = self.original
-        self.original = self.current  # Others can read it with the old content, so the change must raise it again.
-
-    def finish_action(self, *, has_succeeded: bool) -> None:
-        """Raise the version after a success. After a failure that has saved nothing, let the tag pass again."""
+    def finish_action(self) -> None:
+        """Like ``finish_change``, where the lock may have ended."""
         if connections[self._alias].in_atomic_block and transaction.get_rollback(using=self._alias):
             return
-        if has_succeeded:
-            with transaction.atomic(using=self._alias):
-                self._lock_sqlite()
-                self.finish_change()
-        elif self._before_reservation is not None:
-            unchanged = self._row.filter(**{self._field.name: self.original})
-            unchanged.update(**{self._field.name: self._before_reservation})
+        with transaction.atomic(using=self._alias):
+            self._lock_sqlite()
+            self.finish_change()
 
     def is_same_row(self, instance: object) -> bool:
         """Return ``True`` for an instance of the locked row, ``False`` otherwise."""

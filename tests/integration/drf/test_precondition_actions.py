@@ -134,7 +134,7 @@ def test_an_action_with_a_tag_can_commit_by_itself(model, serve_model, commits):
 
     send = serve_model(model, ship=action_that(lambda *_: rename()))
     assert send("post", "1/ship", if_match='"1"').status_code == 200
-    assert stored(model) == ("new", "old", 3)
+    assert stored(model) == ("new", "old", 2)
 
 
 @pytest.mark.wide
@@ -190,28 +190,24 @@ def test_of_two_concurrent_actions_with_one_tag_only_one_passes(model, serve_mod
         assert sorted(pool.map(ship, "ab")) == [200, 412]
 
 
-@pytest.mark.parametrize("serve_model", [(IdempotencyMixin,)], indirect=True)
 @pytest.mark.wide
-def test_a_tag_does_not_pass_while_its_operation_runs(model, serve_model, no_operations):
-    statuses = []
+def test_an_action_can_compare_the_version_by_itself(model, serve_model):
+    def update_if_unchanged(view, order):
+        model.objects.filter(version=order.version).update(note="shipped", version=order.version + 1)
 
-    def send_rival():
-        try:
-            statuses.append(send("post", "1/ship", key="rival", if_match='"1"').status_code)
-        finally:
-            connection.close()
+    assert (
+        serve_model(model, ship=action_that(update_if_unchanged))("post", "1/ship", if_match='"1"').status_code == 200
+    )
+    assert stored(model) == ("old", "shipped", 2)
 
-    @operation("tests.ship")
-    def ship_order(op):
-        return op.finish(lambda: None)
 
-    def ship(view, order):
-        if "rival" not in view.request.headers["Idempotency-Key"]:
-            with ThreadPoolExecutor() as pool:
-                pool.submit(send_rival).result()
-        return ship_order()
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+@pytest.mark.parametrize("write", [save, lambda view, _: view.partial_update(view.request)], ids=["save", "update"])
+@pytest.mark.wide
+def test_an_action_without_a_transaction_does_not_overwrite_a_change_after_its_check(model, serve_model, write):
+    def write_late(view, order):
+        model.objects.update(name="rival", version=2)
+        return write(view, order)
 
-    policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
-    send = serve_model(model, ship=action_that(ship), idempotency_policy=policy)
-    assert send("post", "1/ship", if_match='"1"').status_code == 201
-    assert statuses == [412]
+    assert serve_model(model, ship=action_that(write_late))("post", "1/ship", if_match='"1"').status_code == 412
+    assert stored(model) == ("rival", "old", 2)
