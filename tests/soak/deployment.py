@@ -8,10 +8,11 @@ from tests.support.releases import LATEST_RELEASE, ROOT, export
 from .processes import ask
 
 
-class Deployment:
-    def __init__(self, cluster, bank, *, protected):
-        self.cluster, self.processes = cluster, cluster.processes
-        self.releases = {}
+class Installation:
+    """The shop and both releases in one folder."""
+
+    def __init__(self, processes, *, bank_port, redis_port, protected=True):
+        self.processes = processes
         folder = self.processes.folder
         self.traps = folder / "traps"
         self.traps.mkdir()
@@ -21,9 +22,8 @@ class Deployment:
         shutil.copytree(ROOT / "tests/soak/shop", folder / "shop")
         self.env = {
             "DJANGO_SETTINGS_MODULE": "shop.settings",
-            "SOAK_BANK": f"http://127.0.0.1:{bank.server_port}/",
-            "SOAK_BROKER": f"redis://127.0.0.1:{cluster.redis}/0",
-            "SOAK_DATABASE_PORT": str(cluster.pooler),
+            "SOAK_BANK": f"http://127.0.0.1:{bank_port}/",
+            "SOAK_BROKER": f"redis://127.0.0.1:{redis_port}/0",
             "SOAK_PROTECTED": str(protected),
             "SOAK_TRAPS": str(self.traps),
         }
@@ -33,6 +33,14 @@ class Deployment:
             self.processes.stop(name)
         env = self.env | env | {"PYTHONPATH": str(self.processes.folder / release)}
         self.processes.start(name, sys.executable, "-m", *command.split(), env=env)
+
+
+class Deployment(Installation):
+    def __init__(self, cluster, bank, *, protected):
+        super().__init__(cluster.processes, bank_port=bank.server_port, redis_port=cluster.redis, protected=protected)
+        self.cluster = cluster
+        self.releases = {}
+        self.env["SOAK_DATABASE_PORT"] = str(cluster.pooler)
 
     def migrate(self, release):
         primary, _ = self.cluster.wait_for_pair()

@@ -76,8 +76,8 @@ class Processes:
     def start_server(self, name, *command):
         self.start(name, *command, **self.server_user)
 
-    def finish(self, name):
-        status = self.running[name].wait(PATIENCE)
+    def finish(self, name, within=PATIENCE):
+        status = self.running[name].wait(within)
         del self.running[name]
         assert status == 0, f"{name} ended with status {status}"
 

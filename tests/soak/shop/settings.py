@@ -18,7 +18,7 @@ DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.postgresql",
         "HOST": "127.0.0.1",
-        "PORT": os.environ["SOAK_DATABASE_PORT"],
+        "PORT": os.environ.get("SOAK_DATABASE_PORT"),
         "NAME": "postgres",
         "USER": "postgres",
         "CONN_MAX_AGE": None,
