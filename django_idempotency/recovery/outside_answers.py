@@ -20,7 +20,7 @@ from ..core.states import Record
 from ..core.values import as_stored
 from ..internals.asgiref import shield_coroutines
 from ..storage import Store, store_for
-from ..storage.ages import find_by_derived_key
+from ..storage.backlog import find_by_open_call
 from ..storage.transaction_state import find_last_commit
 from .sweeping import sweep_claim
 
@@ -58,7 +58,7 @@ def answer_call(
     if key is None:
         return False
     for alias in [using] if using else current().DATABASES:
-        for record_id in find_by_derived_key(alias, key):
+        for record_id in find_by_open_call(alias, key):
             if _answer(store_for(alias), record_id, str(key), outcome, only_if):
                 return True
     return False

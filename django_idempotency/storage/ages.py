@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from django.db.models import Case, DurationField, Expression, ExpressionWrapper, F, Q, QuerySet, TextField, Value, When
-from django.db.models.functions import Cast, Coalesce, Greatest
+from django.db.models import Case, DurationField, Expression, ExpressionWrapper, F, Q, QuerySet, Value, When
+from django.db.models.functions import Coalesce, Greatest
 from django.db.models.lookups import Exact, LessThanOrEqual
 
 from ..conf import current
@@ -19,15 +20,16 @@ if TYPE_CHECKING:
     Keys = QuerySet[IdempotencyKey]
 
 
+NOT_SEALED = ~Q(state=State.SEALED.value)
+"""For a query by id. With "in flight", PostgreSQL may read all claims of a flat table through its index of states."""
+
+
+def claims_by_id(alias: str, ids: Collection[UUID]) -> Keys:
+    return IdempotencyKey.objects.using(alias).filter(NOT_SEALED, id__in=ids)
+
+
 def claims_in_flight(alias: str) -> Keys:
     return IdempotencyKey.objects.using(alias).filter(state=State.IN_FLIGHT.value)
-
-
-def find_by_derived_key(alias: str, derived_key: UUID) -> list[UUID]:
-    """Return the ids of the claims in flight that have sent a call under this key. No index is needed: they are few."""
-    claims = claims_in_flight(alias).alias(text=Cast("steps", TextField())).filter(text__contains=str(derived_key))
-    rows = claims.values_list("id", "steps")  # The key may also appear in the result of another operation.
-    return [number for number, steps in rows if any(step.get("key") == str(derived_key) for step in steps or ())]
 
 
 def with_ages(keys: Keys) -> Keys:

@@ -1,57 +1,262 @@
-"""The claims that wait for a sweeper, by the system that each of them waits for."""
+"""The claims that wait for a sweeper or for an answer, by the system that each of them waits for.
+
+A system is a text: "system:bank" if the open call has a ``System``, or else "operation:shop.pay", or else
+``NO_OPERATION``. Unless a function says otherwise, it reads a few entries of an index, however many claims wait.
+``backlog_indexes`` defines the indexes and their values. SQLite has none.
+"""
 
 from __future__ import annotations
 
-from typing import Any
+import random
+from collections.abc import Collection, Iterable, Iterator
+from functools import partial
+from typing import Any, NamedTuple
 from uuid import UUID
 
-from ..core.states import ClaimVersion, Record
+from django.db import OperationalError, connections, transaction
+
+from ..conf import current
+from ..core.contexts import contextmanager
+from ..core.states import IdempotencyMode, Record
 from . import store_for
-from .ages import claims_in_flight, is_stale, needs_review
+from .ages import claims_by_id, claims_in_flight, is_stale, needs_review
+from .backlog_indexes import CALL_INDEX, DUE_INDEX, IN_BACKLOG, POSTGRESQL_VALUES
+from .base import NEVER, skip_unreadable
 from .dialects import Now
+from .errors import sqlstate
+from .transaction_state import not_left_open
 
 NO_OPERATION = ""
 
+_CANDIDATES = (10, 100, 1000)
+"""How many claims a sweeper tries. It reads more of them if others have taken or locked them all."""
+
+_FIRST_NEVER = NEVER.timestamp() - 86_400
+
+
+class _Entry(NamedTuple):
+    due_at: float
+    id: UUID
+    stale_after: float = 0.0
+
 
 def find_due_systems(alias: str) -> list[str]:
-    return sorted({_system_of(claim) for claim in _due(alias)})
+    """Return the systems that have a claim which a sweeper may take over now, the longest due first."""
+    now = store_for(alias).now()
+    due_since = {}
+    for system in _find_systems(alias):
+        for claim in _find_due(alias, system, now, limit=1):
+            due_since[system] = claim.due_at
+    return sorted(due_since, key=lambda system: due_since[system])
 
 
 def find_paused_systems(alias: str) -> list[str]:
-    return sorted({_system_of(claim) for claim in _paused(alias)})
+    """Return the systems that have a claim which :func:`end_pauses_of` would make due sooner."""
+    now = store_for(alias).now()
+    return [system for system in _find_systems(alias) if _find_paused(alias, system, now, limit=1)]
 
 
 def count_due(alias: str, system: str, *, limit: int) -> int:
-    return min(limit, sum(_system_of(claim) == system for claim in _due(alias)))
+    """Return how many claims of a system are due, but at most ``limit``."""
+    return len(_find_due(alias, system, store_for(alias).now(), limit=limit))
 
 
 def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place: float = 0.0) -> Record | None:
-    claims = [claim for claim in _due(alias) if _system_of(claim) == system]
-    start = round(place * (len(claims) - 1))
-    for claim in claims[start:] + claims[:start]:
-        seen = ClaimVersion(id=claim.id, owner_token=claim.owner_token, lease_expires_at=claim.lease_expires_at)
-        if record := store_for(alias).take_seen(seen, owner_token, lease=lease):
-            return record
+    """Own a due claim of a system. Return None if there is none that can be taken without waiting.
+
+    :param place: from 0.0 for the claim that became due first, to 1.0 for the one that became due last.
+    :raises StoreUnavailable: the claim cannot be read. It has been taken.
+    """
+    store = store_for(alias)
+    now = store.now()
+    since = 0.0
+    if place:
+        first = _find_due(alias, system, now, limit=1)
+        last = _find_due(alias, system, now, limit=1, reverse=True)
+        since = _interpolate(first, last, place)
+    for limit in _CANDIDATES:
+        claims = _find_due(alias, system, now, limit=limit, since=since)
+        others = claims[1:]
+        random.shuffle(others)  # Sweepers that have raced for the first one would race for each.
+        for claim in claims[:1] + others:
+            record = store.take_if_stale(claim.id, owner_token, lease=lease, stale_after=claim.stale_after)
+            if record is not None:
+                return record
+        if len(claims) < limit and not since:
+            break
+        since = 0.0
     return None
 
 
-def end_pauses(alias: str, system: str, *, limit: int) -> int:
-    ids = [claim.id for claim in _paused(alias) if _system_of(claim) == system]
-    return int(_paused(alias).filter(id__in=ids[:limit]).update(sweep_after=Now()))
+def sample_paused(alias: str, system: str, *, limit: int) -> list[Record]:
+    """Return at most ``limit`` paused claims of a system, from a random place. None of them needs review."""
+    now = store_for(alias).now()
+    first = _find_paused(alias, system, now, limit=limit)
+    last = _find_paused(alias, system, now, limit=1, reverse=True)
+    since = _interpolate(first, last, random.random())  # noqa: S311 - no secret
+    later = _find_paused(alias, system, max(since, now), limit=limit)
+    ids = list(dict.fromkeys(claim.id for claim in later + first))
+    return _read_claims(alias, ids[:limit])
 
 
-def _due(alias: str) -> Any:
-    return claims_in_flight(alias).filter(is_stale()).order_by("lease_expires_at")
+def end_pauses_of(alias: str, ids: Collection[UUID]) -> int:
+    """Let sweepers take these claims once their leases allow it, and return how many were changed.
+
+    A claim stays as it is if it needs review, or if another transaction is changing it.
+    """
+    if not ids:
+        return 0
+    claims = claims_by_id(alias, ids).exclude(needs_review())
+    try:
+        with transaction.atomic(using=alias):
+            locked = claims.select_for_update(skip_locked=True).values_list("id", flat=True)
+            return claims_by_id(alias, list(locked)).update(sweep_after=Now())
+    except OperationalError as error:
+        if sqlstate(error) not in {"40001", "40P01"}:  # a changed row, or a write on another node of Galera
+            raise
+        return 0
 
 
-def _paused(alias: str) -> Any:
-    return claims_in_flight(alias).filter(sweep_after__gt=Now()).exclude(needs_review())
+def add_atomic_claims(alias: str) -> None:
+    """Add stale ATOMIC claims to the backlog. This reads all claims, so call it once for a whole sweep.
+
+    Such a claim exists only if a view has committed by itself. The index leaves them out, or each request would pay.
+    """
+    claims = claims_in_flight(alias).filter(is_stale(), mode=IdempotencyMode.ATOMIC.value, sweep_after=None)
+    ids = claims.values_list("id", flat=True)[:500]
+    end_pauses_of(alias, list(ids.iterator()))  # With a sweep_after, they are in the index.
 
 
-def _system_of(claim: Any) -> str:
-    if claim.steps is None:
-        return NO_OPERATION
-    for step in claim.steps[-1:]:
-        if not step["done"] and step.get("system"):
-            return f"system:{step['system']}"
-    return f"operation:{claim.operation}"
+def list_due(alias: str, *, limit: int) -> list[Record]:
+    """Return the due claims of all systems, the longest expired first. This reads all claims, and changes none."""
+    claims = claims_in_flight(alias).filter(is_stale()).order_by("lease_expires_at")
+    return _read_claims(alias, claims.values_list("id", flat=True)[:limit])
+
+
+def find_by_open_call(alias: str, derived_key: UUID) -> list[UUID]:
+    """Return the ids of the claims whose last call without an answer was sent under this key."""
+    rows = _read(alias, "SELECT id FROM {calls} WHERE {call_key} = %(key)s", key=str(derived_key))
+    return [UUID(str(record_id)) for (record_id,) in rows]
+
+
+# --- the queries ---
+
+_NEXT_SYSTEM = "SELECT {waits_for} FROM {backlog} AND {waits_for} > %(after)s ORDER BY {waits_for} LIMIT 1"
+
+_DUE = """
+SELECT {due_at}, id, coalesce(stale_after, %(stale_after)s) FROM {backlog}
+    AND {waits_for} = %(system)s AND {is_paused} = %(is_paused)s AND {due_at} BETWEEN %(since)s AND %(now)s
+    AND (stale_after IS NOT NULL OR {lease_end} + %(stale_after)s <= %(now)s)
+ORDER BY {due_at} {direction} LIMIT %(limit)s
+"""
+
+_PAUSED = """
+SELECT {due_at}, id FROM {backlog}
+    AND {waits_for} = %(system)s AND {is_paused} = 1 AND {due_at} BETWEEN %(since)s AND %(never)s
+ORDER BY {due_at} {direction} LIMIT %(limit)s
+"""
+
+
+def _find_systems(alias: str) -> list[str]:
+    """Jump from each system to the next. DISTINCT would read all their claims."""
+    systems = [NO_OPERATION]
+    with _in_index_order(alias):
+        while rows := _read(alias, _NEXT_SYSTEM, after=systems[-1]):
+            systems.append(rows[0][0])
+    return systems
+
+
+def _find_due(
+    alias: str, system: str, now: float, *, limit: int, since: float = 0.0, reverse: bool = False
+) -> list[_Entry]:
+    read = partial(_read, alias, _DUE, reverse=reverse, system=system, since=since, now=now, limit=limit)
+    default = current().STALE_AFTER.total_seconds()
+    with _in_index_order(alias):
+        rows = read(is_paused=0, stale_after=default) + read(is_paused=1, stale_after=default)
+    claims = [_Entry(due_at, UUID(str(record_id)), stale_after) for due_at, record_id, stale_after in rows]
+    return sorted(claims, reverse=reverse)[:limit]
+
+
+def _find_paused(alias: str, system: str, since: float, *, limit: int, reverse: bool = False) -> list[_Entry]:
+    with _in_index_order(alias):
+        rows = _read(alias, _PAUSED, reverse=reverse, system=system, since=since, never=_FIRST_NEVER, limit=limit)
+    return [_Entry(due_at, UUID(str(record_id))) for due_at, record_id in rows]
+
+
+def _interpolate(first: list[_Entry], last: list[_Entry], place: float) -> float:
+    """Return a time between those at which two claims are due, or zero if one was not found."""
+    if not (first and last):
+        return 0.0
+    return last[0].due_at - (1 - place) * (last[0].due_at - first[0].due_at)
+
+
+def _read_claims(alias: str, ids: Iterable[UUID]) -> list[Record]:
+    """Return those that can be read and are still in flight."""
+    store = store_for(alias)
+    records = skip_unreadable(alias, [(record_id, partial(store.find, record_id)) for record_id in ids])
+    return [record for record in records if record is not None and record.response is None]
+
+
+@contextmanager
+def _in_index_order(alias: str) -> Iterator[None]:
+    """Keep PostgreSQL from reading and sorting all claims. By statistics from before an outage, that looks cheap."""
+    connection = connections[alias]
+    if connection.vendor != "postgresql":
+        yield
+        return
+    with not_left_open(connection), transaction.atomic(using=alias):
+        with connection.cursor() as cursor:
+            if not store_for(alias).partitioned:
+                cursor.execute("SET LOCAL citus.propagate_set_commands = 'local'")
+            cursor.execute("SET LOCAL enable_sort = off")
+        yield
+        transaction.set_rollback(True, using=alias)  # In a savepoint, only that ends the setting.
+
+
+def _read(alias: str, query: str, *, reverse: bool = False, **arguments: Any) -> list[Any]:
+    statement = query.format(direction="DESC" if reverse else "ASC", **_choose_fragments(alias))
+    with connections[alias].cursor() as cursor:
+        cursor.execute(statement, arguments)
+        return list(cursor.fetchall())
+
+
+# --- what each database puts into them ---
+
+
+def _choose_fragments(alias: str) -> dict[str, str]:
+    vendor = connections[alias].vendor
+    if vendor == "mysql":
+        return _MYSQL
+    if vendor == "sqlite":
+        return _SQLITE
+    table = "idempotency_key_in_flight" if store_for(alias).partitioned else "idempotency_key"
+    return _POSTGRESQL | {"backlog": f"{table} WHERE {IN_BACKLOG}", "calls": table}
+
+
+_POSTGRESQL = POSTGRESQL_VALUES | {
+    "lease_end": "date_part('epoch', lease_expires_at)",
+}
+
+_MYSQL = {name: name for name in POSTGRESQL_VALUES} | {
+    "backlog": f"idempotency_key FORCE INDEX ({DUE_INDEX}) WHERE true",
+    "calls": f"idempotency_key FORCE INDEX ({CALL_INDEX})",
+    "lease_end": "timestampdiff(MICROSECOND, '1970-01-01', lease_expires_at) / 1e6",
+}
+
+_OF_OPEN_STEP = """(
+    SELECT json_extract(step.value, '$.{}') FROM json_each(steps) AS step
+    WHERE NOT json_extract(step.value, '$.done') ORDER BY step.key DESC LIMIT 1
+)"""
+_SECONDS = "(strftime('%%s', substr({0}, 1, 19)) + substr({0}, 20))"  # SQLite itself would round the fraction.
+_STALE_AT = f"{_SECONDS.format('lease_expires_at')} + coalesce(stale_after, 0)"
+_PAUSED_UNTIL = f"coalesce({_SECONDS.format('sweep_after')}, 0)"
+
+_SQLITE = {
+    "waits_for": f"coalesce('system:' || {_OF_OPEN_STEP.format('system')}, 'operation:' || operation, '')",
+    "is_paused": f"({_PAUSED_UNTIL} > {_STALE_AT})",
+    "due_at": f"max({_STALE_AT}, {_PAUSED_UNTIL})",
+    "call_key": _OF_OPEN_STEP.format("key"),
+    "backlog": f"idempotency_key WHERE {IN_BACKLOG}",
+    "calls": "idempotency_key",
+    "lease_end": _SECONDS.format("lease_expires_at"),
+}

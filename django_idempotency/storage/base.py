@@ -171,6 +171,10 @@ class Store(Protocol):
         """Own the first stale claim that no other sweeper is just taking over."""
         ...
 
+    def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
+        """Own a claim whose lease has been over for ``stale_after``, unless it is paused or its row is locked."""
+        ...
+
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         """Own a claim whose lease has expired, if it has not changed since a person saw it."""
         ...

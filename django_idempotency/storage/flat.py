@@ -36,7 +36,7 @@ INSERT INTO idempotency_key (
 ) ON CONFLICT (id) DO NOTHING
 """
 
-_OWNED = "SELECT id FROM idempotency_key WHERE id = %s AND owner_token = %s AND state = 'in_flight'"
+_OWNED = "SELECT id FROM idempotency_key WHERE id = %s AND owner_token = %s AND state <> 'sealed'"
 _RENEW = f"""
 UPDATE idempotency_key SET lease_expires_at = statement_timestamp() + make_interval(secs => %s)
 WHERE id IN ({_OWNED} FOR NO KEY UPDATE SKIP LOCKED)

@@ -1,4 +1,4 @@
-"""Adapt the tables on PostgreSQL to what may change after the migrations were applied, such as the arrival of Citus."""
+"""Adapt the tables to what may change after the migrations were applied, such as the arrival of Citus."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.migrations.loader import MigrationLoader
 
 from ..conf import current
-from . import citus
+from . import backlog_indexes, citus
 
 _PARTITIONED = """
 SELECT nspname = current_schema() FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
@@ -28,6 +29,7 @@ _FLATTEN = (
     "CREATE INDEX idempotency_key_expiry ON idempotency_key (state, expires_at)",
     "DROP FUNCTION IF EXISTS idempotency_record_v1, idempotency_record_v2",  # They take a row of the old table.
     "DROP TABLE idempotency_key_partitioned",
+    *(f"CREATE INDEX {name} ON idempotency_key {parts}" for name, parts in backlog_indexes.POSTGRESQL_INDEXES.items()),
     "DROP FUNCTION IF EXISTS idempotency_two_phase_v1 CASCADE",
     "DROP TABLE IF EXISTS idempotency_two_phase",
 )
@@ -41,12 +43,22 @@ def is_flat(alias: str) -> bool:
 def adapt_after_migrate(using: str, **_: Any) -> None:
     """A receiver of ``post_migrate``. Its errors fail the command, since keys would not be safe."""
     connection = connections[using]
+    if backlog_indexes.is_supported_mysql(connection):
+        _index_without_migrations(connection)
     if connection.vendor != "postgresql":
         return
     if is_flat(using):
         _flatten(connection)
     elif citus.is_installed(connection):
         citus.install_triggers(connection)
+
+
+def _index_without_migrations(connection: BaseDatabaseWrapper) -> None:
+    """Add what sweepers need to a table that was made from the model, as by ``pytest --no-migrations``."""
+    module, _ = MigrationLoader.migrations_module("django_idempotency")
+    if module is None and "idempotency_key" in connection.introspection.table_names():
+        with connection.schema_editor() as editor:
+            backlog_indexes.add_on_mysql(editor)
 
 
 def _flatten(connection: BaseDatabaseWrapper) -> None:

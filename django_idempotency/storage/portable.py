@@ -32,6 +32,7 @@ from ..core.states import (
 )
 from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
+from .ages import NOT_SEALED
 from .base import COLUMNS, NEVER, Lease, as_kept, record_from, skip_unreadable
 from .contents import write_progress, write_response
 from .schema import refuse_format_1
@@ -115,8 +116,8 @@ class PortableStore:
     def take_over(self, record: Record, claim: ClaimRow) -> bool:
         now = self._now()
         seen = self._keys.filter(
+            NOT_SEALED,
             id=record.id,
-            state=State.IN_FLIGHT.value,
             owner_token=record.owner_token,
             lease_expires_at__lte=now,
             steps__isnull=record.progress is None,
@@ -225,6 +226,19 @@ class PortableStore:
                 return record
         return None
 
+    def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
+        now = self._now()
+        stale = self._keys.filter(
+            Q(sweep_after=None) | Q(sweep_after__lte=now),
+            id=id,
+            lease_expires_at__lte=now - timedelta(seconds=stale_after),
+        )
+        if not self._take(id, stale, owner_token, lease):
+            return None
+        record = self.find(id)
+        # If this process was suspended in between, somebody else may own it by now.
+        return record if record is not None and record.owner_token == owner_token else None
+
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         return self.find(seen.id) if self._take(seen.id, self._as_seen(seen), owner_token, lease) else None
 
@@ -268,7 +282,7 @@ class PortableStore:
         return _found(self._keys.filter(present, id=id), now)
 
     def _owned(self, id: UUID, owner_token: UUID, least_steps: int = 0) -> models.QuerySet[IdempotencyKey]:
-        owned = self._keys.filter(id=id, state=State.IN_FLIGHT.value, owner_token=owner_token)
+        owned = self._keys.filter(NOT_SEALED, id=id, owner_token=owner_token)
         return owned.filter(**{f"steps__{least_steps - 1}__isnull": False}) if least_steps else owned
 
     def _as_seen(self, seen: ClaimVersion) -> models.QuerySet[IdempotencyKey]:

@@ -79,6 +79,13 @@ WHERE {condition}
 RETURNING taken.id, idempotency_record_v2(taken)::text
 """
 _TAKE_STALE = _TAKE.format(condition=f"id = (SELECT k.id {_STALE} FOR UPDATE SKIP LOCKED)")
+_LOCK_IF_STALE = """
+SELECT id FROM idempotency_key_in_flight
+WHERE id = %s AND lease_expires_at + make_interval(secs => %s) <= clock_timestamp()
+    AND (sweep_after IS NULL OR sweep_after <= clock_timestamp())
+FOR UPDATE SKIP LOCKED
+"""
+_TAKE_IF_STALE = _TAKE.format(condition=f"id = ({_LOCK_IF_STALE})")
 _AS_SEEN = "id = %s AND owner_token = %s AND lease_expires_at = %s AND lease_expires_at <= clock_timestamp()"
 _TAKE_SEEN = _TAKE.format(condition=_AS_SEEN)
 _RELEASE_SEEN = (
@@ -301,6 +308,10 @@ class PostgresStore:
     def take_stale(self, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
         with connections[self.alias].cursor() as cursor:
             return _first(cursor) if _executed(cursor, _TAKE_STALE, (owner_token, lease, stale_after, 1)) else None
+
+    def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
+        with connections[self.alias].cursor() as cursor:
+            return _first(cursor) if _executed(cursor, _TAKE_IF_STALE, (owner_token, lease, id, stale_after)) else None
 
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         arguments = (owner_token, lease, seen.id, seen.owner_token, seen.lease_expires_at)

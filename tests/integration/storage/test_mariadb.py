@@ -300,7 +300,7 @@ def test_a_record_is_read_in_a_transaction_which_a_proxy_sends_to_the_primary(ke
     with connection.execute_wrapper(note_autocommit):
         assert keys.store.find(claim.id) is not None
         assert not autocommits[-1]
-        assert keys.store.take_stale(uuid4(), lease=30.0, stale_after=0.0) is not None
+        assert keys.store.take_if_stale(claim.id, uuid4(), lease=30.0, stale_after=0.0) is not None
         assert not autocommits[-1], "a sweeper reads the record that it has just taken"
 
 

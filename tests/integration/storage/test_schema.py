@@ -110,8 +110,10 @@ def test_the_hot_partition_is_vacuumed_by_dead_rows_alone_and_has_room_for_updat
     assert int(options["fillfactor"]) < 100
     assert options["autovacuum_vacuum_scale_factor"] == "0"
     assert options["vacuum_truncate"] == "false"
-    indexed = lab.rows("SELECT indkey::text FROM pg_index WHERE indrelid = 'idempotency_key_in_flight'::regclass")
-    assert indexed == [("1",)], "the primary key alone: a renewal touches no index"
+    indexed = lab.rows(
+        "SELECT indkey::text FROM pg_index WHERE indrelid = 'idempotency_key_in_flight'::regclass AND indpred IS NULL"
+    )
+    assert indexed == [("1",)], "the primary key alone: the others leave out ATOMIC claims"
 
 
 def test_one_function_a_statement_and_each_is_there(lab):
@@ -223,6 +225,9 @@ def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     forwards = output.getvalue()
     migrate(lab.aliases[0], "zero")
     lab.do(forwards)
+    indexing = call_command("sqlmigrate", "django_idempotency", "0006", database=lab.aliases[0], stdout=StringIO())
+    assert indexing.count("CONCURRENTLY") == 2
+    lab.do(*indexing.split(";\n"))
     # As those who run it by hand do next. It also makes the first partitions.
     call_command("migrate", "django_idempotency", database=lab.aliases[0], fake=True, verbosity=0)
     assert objects(lab) == before

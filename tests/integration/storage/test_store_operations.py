@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from datetime import timedelta
 from uuid import uuid4
 
 import pytest
 from django.db import connections
+from django.test import override_settings
 from hypothesis import HealthCheck, given, settings
 
 from django_idempotency.core.documents import as_document
 from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing, State
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.storage import backlog
 from tests.support.backends import on_both_stores, on_postgres, on_sqlite
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
@@ -235,12 +238,20 @@ def test_it_is_held_since_the_first_time_whatever_was_tried_meanwhile(keys):
 # --- stale, and taking what is stale ---
 
 
-def stale(keys, **how):
-    return [record.id for record in keys.store.stale(100, **({"stale_after": 20.0} | how))]
+def stale_after_set(seconds):
+    return override_settings(IDEMPOTENCY={"STALE_AFTER": timedelta(seconds=seconds)})
+
+
+def stale(keys, *, stale_after=20.0):
+    with stale_after_set(stale_after):
+        return [record.id for record in backlog.list_due(keys.alias, limit=100)]
 
 
 def take(keys, token=None, *, lease=30.0, stale_after=20.0):
-    return keys.store.take_stale(token or uuid4(), lease=lease, stale_after=stale_after)
+    with stale_after_set(stale_after):
+        for system in backlog.find_due_systems(keys.alias):
+            return backlog.take_due(keys.alias, system, token or uuid4(), lease=lease)
+    return None
 
 
 @on_both_stores
@@ -259,7 +270,7 @@ def test_the_longest_lapsed_come_first_and_no_more_than_asked_for(alone):
     claims = [begun(alone, STARTED, lease=EARLIEST - lapsed) for lapsed in (2, 3, 1)]
     ordered = [claims[1].id, claims[0].id, claims[2].id]
     assert stale(alone) == ordered
-    assert [record.id for record in alone.store.stale(2, stale_after=20.0)] == ordered[:2]
+    assert [record.id for record in backlog.list_due(alone.alias, limit=2)] == ordered[:2]
     assert [take(alone).id for _ in range(3)] == ordered
 
 
@@ -275,7 +286,7 @@ def test_a_report_that_shows_a_claim_or_its_record_shows_no_fingerprint(alone):
 def test_listing_what_is_stale_changes_nothing(alone):
     claim = begun(alone, RESERVED, STARTED, lease=EARLIEST)
     before = row(alone, claim).__dict__
-    (record,) = alone.store.stale(9, stale_after=20.0)
+    (record,) = backlog.list_due(alone.alias, limit=9)
     assert record.progress == progress(RESERVED, STARTED)
     after = row(alone, claim).__dict__
     assert {name: after[name] for name in after if name != "_state"} == {
@@ -286,7 +297,7 @@ def test_listing_what_is_stale_changes_nothing(alone):
 @on_both_stores
 def test_what_is_taken_belongs_to_the_sweeper(alone, rival):
     claim, token = begun(alone, RESERVED, STARTED, lease=EARLIEST), uuid4()
-    record = rival.store.take_stale(token, lease=40.0, stale_after=20.0)
+    record = take(rival, token, lease=40.0)
     assert (record.id, record.owner_token, record.attempts, record.sweeps) == (claim.id, token, 2, 1)
     assert 0.0 < record.lease_left <= 40.0
     assert (record.scope, record.key, record.progress) == (claim.scope, claim.key, progress(RESERVED, STARTED))
