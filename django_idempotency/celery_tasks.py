@@ -35,8 +35,8 @@ from .internals.celery import HookedTask, hiding_options, is_shutdown, retry_unc
 from .internals.django.db import find_blocks
 from .monitoring import counting
 from .operations.answers import Answer, Declined, result_of
-from .outbox.sending import send_due
 from .recovery import sweeping
+from .recovery.in_celery import sweep_in_task
 from .retention import coverage, pruning
 from .schedules import SOFT_SHARE
 from .storage import store_for
@@ -306,10 +306,11 @@ _OPTIONS: dict[str, Any] = {
 # takes up another claim, and may hang in another process.
 @shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
 def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
-    """Resolve stale claims and send staged tasks for about a minute. The next sweep does the rest.
+    """Resolve stale claims and send staged tasks for about a minute. With a backlog, it starts further tasks.
 
     :param database: one of DATABASES. None: all of them, one after the other.
-    :param limit: the most claims to resolve on each database.
+    :param limit: the most claims to resolve on each database. In a worker, the default sets no limit. With another
+        value, the task works alone.
     :returns: how many claims and tasks had each outcome, by database.
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """
@@ -318,17 +319,9 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
 
         warn("The limit as the first argument of sweep", "limit=...")
         database, limit = None, database
-    deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
-
-    def sweep_one(alias: str) -> dict[str, int]:
-        counted: Counter[str] = Counter()
-        for swept in sweeping.sweep(alias, limit=limit):
-            counted[swept.outcome.value] += 1
-            if time.monotonic() >= deadline:
-                break
-        return dict(counted + send_due(alias, should_stop=lambda: time.monotonic() >= deadline))
-
-    return _on_each(database, sweep_one)
+    databases = 1 if database else len(current().DATABASES)
+    seconds = sweeping.START_NO_MORE_AFTER / databases
+    return _on_each(database, lambda alias: dict(sweep_in_task(sweep, alias, limit=limit, seconds=seconds)))
 
 
 @shared_task(name="django_idempotency.tasks.make_partitions", **_OPTIONS)

@@ -15,11 +15,15 @@ _EXPIRE_AFTER = timedelta(minutes=10)
 SOFT_SHARE = 0.99
 """The soft time limit of a periodic task, as a share of its hard one."""
 
+CONCURRENCY_HEADER = "idempotency_concurrency"
+"""A header and not an argument, because workers of 0.3.0 would refuse an argument that they do not know."""
+
 
 def beat_schedule(
     *,
     databases: Collection[str] = (),
     sweep_every: timedelta = timedelta(minutes=1),
+    sweep_concurrency: int | None = None,
     make_partitions_every: timedelta | None = timedelta(hours=6),
     prune_every: timedelta | None = timedelta(hours=1),
     **options: Any,
@@ -29,23 +33,32 @@ def beat_schedule(
     :param databases: aliases that get tasks of their own, so that a server that hangs does not hold up the others.
         Name all of IDEMPOTENCY["DATABASES"]. By default, each task goes through all of them.
     :param sweep_every: the time between sweeps.
+    :param sweep_concurrency: how many tasks may work off the stale claims of one database at once. The default is 4.
+        It is 1 on SQLite, and in a pool of threads or greenlets, where more need thread-safe operations.
     :param make_partitions_every: None if the database role of the workers may not create tables.
     :param prune_every: None if the role may not drop tables.
     :param options: options of the tasks, such as ``queue="low"``.
     """
     if isinstance(databases, str):
         raise TypeError(f"databases must be a collection of aliases, such as [{databases!r}], not a str.")
+    if sweep_concurrency is not None and (type(sweep_concurrency) is not int or sweep_concurrency < 1):
+        raise ValueError(f"sweep_concurrency must be an int of at least 1, not {sweep_concurrency!r}.")
     if options.get("time_limit"):
         options.setdefault("soft_time_limit", options["time_limit"] * SOFT_SHARE)
     due = {"sweep": sweep_every, "make_partitions": make_partitions_every, "prune": prune_every}
-    return {
-        f"idempotency-{name}{f'-{alias}' if alias else ''}": {
-            "task": f"django_idempotency.tasks.{name}",
-            "schedule": every,
-            "kwargs": {"database": alias},
-            "options": {"expires": max(every, _EXPIRE_AFTER).total_seconds(), **options},
-        }
-        for name, every in due.items()
-        if every is not None
-        for alias in databases or (None,)
-    }
+    entries = {}
+    for name, every in due.items():
+        if every is None:
+            continue
+        for alias in databases or (None,):
+            task_options = {"expires": max(every, _EXPIRE_AFTER).total_seconds(), **options}
+            if name == "sweep" and sweep_concurrency is not None:
+                task_options["headers"] = {**(options.get("headers") or {}), CONCURRENCY_HEADER: sweep_concurrency}
+            suffix = f"-{alias}" if alias else ""
+            entries[f"idempotency-{name}{suffix}"] = {
+                "task": f"django_idempotency.tasks.{name}",
+                "schedule": every,
+                "kwargs": {"database": alias},
+                "options": task_options,
+            }
+    return entries

@@ -446,11 +446,17 @@ class PhasedClaim(CommittedClaim):
 
     def back_off(self, reason: UnexecutedCall) -> None:
         """Hold the key until the next attempt at a call is due. Nothing is under way, so a sweeper need not wait."""
-        self.stop_renewal()
-        if self.progress is not None:
-            with suppress(DatabaseFailure):  # The lease then ends later, by itself.
-                self._advance(self.progress, lease=reason.backoff, stale_after=0.0)
+        self.end_lease_in(reason.backoff)
         self.hold(describe(reason))
+
+    def end_lease_in(self, seconds: float) -> None:
+        """Keep retries and sweepers away for so long. Then the claim is stale at once, unless a call may arrive yet."""
+        self.stop_renewal()
+        if self.progress is None:
+            return
+        stale_after = 0.0 if isinstance(self.doubt, UnexecutedCall) else self._stale_after
+        with suppress(DatabaseFailure):  # The lease then ends by itself.
+            self._advance(self.progress, lease=seconds, stale_after=stale_after)
 
     def review_if_cut_off(self, error: BaseException | None, attempts: int) -> NeedsReview | None:
         """Return ``NeedsReview`` if our idle timeout has ended a phase and too many attempts were made already."""

@@ -14,17 +14,19 @@ from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError
 from django.db import connections
 
+from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.wording import number_of
 from ..monitoring import counting
-from ..outbox.sending import send_due
 from ..recovery import sweeping
-from ..recovery.sweeping import SweepOutcome
+from ..recovery.in_threads import SweepThreads
+from ..recovery.settling import SweepOutcome, SweptClaim
 from ..storage.connecting import drop_if_broken
 from . import reports
 from .reports import Options, Output
@@ -61,7 +63,17 @@ class _Stop:
 def add_arguments(parser: ArgumentParser) -> None:
     reports.add_arguments(parser)
     parser.add_argument(
-        "--limit", type=reports.positive(int), default=1000, metavar="N", help="claims on each database (default: 1000)"
+        "--limit",
+        type=reports.positive(int),
+        metavar="N",
+        help="claims on each database (default: 1000 for each thread)",
+    )
+    parser.add_argument(
+        "--concurrency",
+        type=reports.positive(int),
+        default=1,
+        metavar="N",
+        help="the most threads, each with its own connection; operations must be thread-safe (default: 1)",
     )
     how = parser.add_mutually_exclusive_group()
     how.add_argument("--dry-run", action="store_true", help="only print which claims are stale")
@@ -77,6 +89,8 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a claim needs review."""
+    if options["limit"] is None:
+        options = {**options, "limit": sweeping.DEFAULT_LIMIT * options["concurrency"]}
     if options["dry_run"]:
         _preview(output, options)
         return
@@ -99,32 +113,49 @@ def run(output: Output, options: Options) -> None:
 
 
 def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
-    began = time.monotonic()
+    deadline = time.monotonic() + sweeping.START_NO_MORE_AFTER
     passed_over: list[SweepReport] = []
 
-    def sweep(report: SweepReport) -> None:
-        if stop.asked:
-            passed_over.append(report)
-            return
-        # No sweeps pile up behind a service, so each database gets the whole time for its turn.
-        deadline = (time.monotonic() if options["forever"] else began) + sweeping.START_NO_MORE_AFTER
-        for swept in sweeping.sweep(report.database, limit=options["limit"]):
-            report.outcomes[swept.outcome] += 1
-            reason = f": {swept.reason}" if swept.reason else ""
-            line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}{reason}"
-            facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
-            output.print([line], {"database": report.database, **facts})
-            report.is_cut_short = time.monotonic() >= deadline or report.outcomes.total() == options["limit"]
-            if stop.asked or report.is_cut_short:
-                break
+    def take_turn(seconds: float, report: SweepReport) -> None:
         if not stop.asked:
-            report.tasks = send_due(report.database, should_stop=lambda: stop.asked or time.monotonic() >= deadline)
-            report.is_cut_short |= bool(report.tasks) and time.monotonic() >= deadline
+            _sweep_database(output, options, stop, report, seconds)
+        elif not report.is_cut_short:
+            passed_over.append(report)
 
-    found = reports.report_each(options, SweepReport, sweep)
+    share = sweeping.START_NO_MORE_AFTER / len(options["databases"] or current().DATABASES)
+    found = reports.report_each(options, SweepReport, partial(take_turn, share))
+
+    # The databases that need more time share what the others have left.
+    unfinished = {report.database: report for report in found if report.is_cut_short}
+    time_left = deadline - time.monotonic()
+    if unfinished and time_left > 0:
+        share = time_left / len(unfinished)
+        reports.report_each({"databases": unfinished}, unfinished.__getitem__, partial(take_turn, share))
+
     for connection in connections.all(initialized_only=True) if options["forever"] else ():
         drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
     return [report for report in found if report not in passed_over]  # Their report would say that nothing is stale.
+
+
+def _sweep_database(output: Output, options: Options, stop: _Stop, report: SweepReport, seconds: float) -> None:
+    def print_claim(swept: SweptClaim) -> None:
+        report.outcomes[swept.outcome] += 1
+        reason = f": {swept.reason}" if swept.reason else ""
+        line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}{reason}"
+        facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
+        output.print([line], {"database": report.database, **facts})
+
+    limit = options["limit"] - report.outcomes.total()
+    if not limit:
+        return
+    sweeping.prepare(report.database)
+    threads = SweepThreads(options["concurrency"], limit=limit, on_swept=print_claim, should_stop=lambda: stop.asked)
+    sweep = sweeping.Sweep(report.database, seconds, options["concurrency"], threads.start_helper, lambda: stop.asked)
+    threads.run(sweep)
+    if not stop.asked:
+        sweep.send_last_tasks()
+    report.tasks += sweep.tasks
+    report.is_cut_short = sweep.is_out_of_time or report.outcomes.total() == options["limit"]
 
 
 def _preview(output: Output, options: Options) -> None:
@@ -159,7 +190,7 @@ def _preview(output: Output, options: Options) -> None:
 
 @contextmanager
 def _stop_on_signal() -> Iterator[_Stop]:
-    """After the first signal, the sweep ends with the claim that it is working on. A second signal ends it at once."""
+    """After the first signal, each thread ends with the claim that it is working on. A second one ends all at once."""
     stop = _Stop()
     if threading.current_thread() is not threading.main_thread():
         yield stop

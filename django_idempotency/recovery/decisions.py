@@ -26,8 +26,9 @@ from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
 from ..storage.transaction_state import mark_beginning, require_commit
+from .loading import definition_of, load_operations
 from .outside_answers import record_answer
-from .sweeping import SweepOutcome, SweptClaim, build_claim, definition_of, load_operations, report_record, sweep_claim
+from .settling import SweepOutcome, SweptClaim, build_claim, report_record, sweep_claim
 
 logger = logging.getLogger("django_idempotency")
 

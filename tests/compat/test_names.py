@@ -24,7 +24,6 @@ from django_idempotency.http import idempotent_view, validation
 from django_idempotency.keys import from_header
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring import history, reconciling
-from django_idempotency.recovery import sweeping
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
@@ -152,9 +151,12 @@ def test_signatures_are_found_in_records_and_counts(settings):
 
 
 def test_a_number_as_the_first_argument_of_the_sweep_task_is_its_limit():
-    with patch.object(sweeping, "sweep", wraps=sweeping.sweep) as sweep, pytest.deprecated_call(match="limit="):
+    with (
+        patch("django_idempotency.celery_tasks.sweep_in_task", return_value={}) as sweep,
+        pytest.deprecated_call(match="limit="),
+    ):
         tasks.sweep.run(5)
-    sweep.assert_called_once_with("default", limit=5)
+    assert (sweep.call_args.args[1], sweep.call_args.kwargs["limit"]) == ("default", 5)
 
 
 def test_the_failpoint_after_batch_is_after_chunk():

@@ -25,7 +25,7 @@ from django_idempotency.management.reports import NEEDS_ATTENTION
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import Answer, Op, operation
-from django_idempotency.recovery import sweeping
+from django_idempotency.recovery import settling, sweeping
 from example_project.demo.processor import Fault
 from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.keys import Keys, new_claim
@@ -199,7 +199,7 @@ class TestHowMuch:
         settings.ROOT_URLCONF, settings.DATABASE_IS_UP = "urls_with_query", False
         assert "tests.after_an_outage" not in sweeping.load_operations.__wrapped__()
         settings.DATABASE_IS_UP = True
-        claim = sweeping.build_claim(Mock(alias="default"), Mock(progress=Progress("tests.after_an_outage", {})))
+        claim = settling.build_claim(Mock(alias="default"), Mock(progress=Progress("tests.after_an_outage", {})))
         assert claim.policy.max_response_bytes == 7
 
     def test_the_language_of_a_caller_stays(self):

@@ -195,7 +195,7 @@ def test_what_fails_for_a_day_needs_review(workshop):
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     workshop.lapse()
-    workshop.change(sweeps=28)
+    workshop.change(sweeps=28, claimed_at=timezone.now() - timedelta(days=1))
     assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
@@ -368,7 +368,7 @@ def test_an_operation_that_this_process_does_not_know_is_tried_again_and_then_ne
     assert f"no operation {called.definition.name!r} is declared in this process" in swept.reason
     assert 0 < pause(workshop) <= 30
     workshop.lapse()
-    workshop.change(sweep_after=timezone.now(), sweeps=7)
+    workshop.change(sweep_after=timezone.now(), sweeps=7, claimed_at=timezone.now() - timedelta(hours=2))
     assert workshop.sweep_outcomes() == [SweepOutcome.NEEDS_REVIEW]
 
 

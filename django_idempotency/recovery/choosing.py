@@ -1,0 +1,83 @@
+"""Which system a sweep turns to next, which of its claims, and with how many helpers. These rules need no database."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+
+# Places among the due claims of a system.
+OLDEST = 0.0
+NEWEST = 1.0
+
+_SHORTEST_WAIT = 0.1
+"""Seconds for which a busy system is left alone if it names no time."""
+
+_ANSWERS_AFTER_FAILURE = 3
+"""After a failure, a system must answer so often in a row before it gets another helper."""
+
+
+class SystemReply(Enum):
+    """What the sweep of one claim has shown about the other system."""
+
+    ANSWERED = auto()
+    BUSY = auto()
+    """It has turned the request away, as with a 429."""
+    NO_ANSWER = auto()
+    INCONCLUSIVE = auto()
+    """It was not asked, or the operation has failed in its own code."""
+
+    @property
+    def is_failure(self) -> bool:
+        return self in (SystemReply.BUSY, SystemReply.NO_ANSWER)
+
+
+@dataclass
+class SystemState:
+    """What one sweep has learned about a system. The next sweep begins anew."""
+
+    name: str
+    seconds_used: float = 0.0
+    place: float = OLDEST
+    busy_until: float = 0.0
+    helpers_started: int = 0
+    _failures: int = 0
+    _answers_in_a_row: int = 0
+    _longest_wait: float = 1.0
+
+    def note(self, reply: SystemReply, *, retry_after: float, began: float, now: float) -> None:
+        self.seconds_used += now - began
+        if reply is SystemReply.ANSWERED:
+            self._answers_in_a_row += 1
+            self._longest_wait = 1.0
+        if reply.is_failure:
+            self._failures += 1
+            self._answers_in_a_row = 0
+            # Claims that fail for a reason of their own often lie together, so go on somewhere else.
+            places = (OLDEST, NEWEST, random.random())  # noqa: S311 - no secret
+            self.place = places[self._failures % len(places)]
+        if reply is SystemReply.BUSY:
+            # Retry-After always holds for its claim, but may concern only that account. The more often the system
+            # repeats it, the more of it holds for the other claims too.
+            self.busy_until = now + max(_SHORTEST_WAIT, min(retry_after, self._longest_wait))
+            self._longest_wait *= 2
+
+    def count_new_helpers(self, concurrency: int) -> int:
+        """Return how many helpers to start after an answer.
+
+        At first, each answer doubles the work. Helpers that have ended are replaced one by one, so that the work stays
+        near a rate limit.
+        """
+        if concurrency == 1:
+            return 0
+        if self._failures:
+            return 1 if self._answers_in_a_row >= _ANSWERS_AFTER_FAILURE else 0
+        at_work = 1 + self.helpers_started
+        return max(1, min(at_work, concurrency - at_work))
+
+
+def choose_system(due: Iterable[SystemState], *, now: float) -> SystemState | None:
+    """Return the system that has used the least time, so that a slow one holds up no other. None if all are busy."""
+    ready = [system for system in due if system.busy_until <= now]
+    return min(ready, key=lambda system: system.seconds_used, default=None)

@@ -1,0 +1,146 @@
+"""Run a sweep in a Celery task, with further tasks as its helpers.
+
+The sweep holds slot 0, and each helper one of the others. No message names a claim, so any may be lost or repeated.
+All go to the task ``sweep``, with what is new in their headers: a worker of 0.3.0 takes them for ordinary sweeps.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections import Counter
+from collections.abc import Iterable
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from django.db import connections
+
+from ..schedules import CONCURRENCY_HEADER
+from ..storage import backlog, store_for
+from ..storage.errors import error_class
+from . import sweeping
+from .settling import SweptClaim
+from .slots import Slot, take_slot
+from .sweeping import Assignment, Sweep
+
+if TYPE_CHECKING:
+    from celery import Task
+
+logger = logging.getLogger("django_idempotency")
+
+_DEFAULT_CONCURRENCY = 4
+_HELPER_HEADER = "idempotency_helper"
+
+_EXPIRE_AFTER = 120.0
+"""Seconds. A later message is of no use, but the clocks of the workers may differ."""
+
+
+def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float) -> Counter[str]:
+    """Do what the message of the running task asks for on one database, and count the outcomes."""
+    if header := _read_header(task, _HELPER_HEADER):
+        return _help(task, alias, json.loads(header))
+    sweeping.prepare(alias)
+    is_in_worker = not (task.request.called_directly or task.request.is_eager or task.app.conf.task_always_eager)
+    if is_in_worker and limit == sweeping.DEFAULT_LIMIT:
+        return _sweep_with_helpers(task, alias, seconds)
+    sweep = Sweep(alias, seconds)
+    counted = _count(islice(sweep.run(), limit))
+    sweep.send_last_tasks()
+    return counted + sweep.tasks
+
+
+def _sweep_with_helpers(task: Task, alias: str, seconds: float) -> Counter[str]:
+    sweep = Sweep(alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task))
+    has_claims = backlog.find_due_systems(alias) or backlog.find_paused_systems(alias)
+    slot = take_slot(alias, 0) if has_claims else None
+    if slot is None:  # If there are claims, an earlier sweep is still at work on them.
+        sweep.send_last_tasks()
+        return sweep.tasks
+    with slot.kept():
+        counted = _count(sweep.run())
+    sweep.send_last_tasks()
+    if sweep.is_out_of_time:
+        # The next scheduled sweep may just have found the slot in use. Tasks that wait in the queue come first.
+        _send(task, {"database": alias}, {})
+    return counted + sweep.tasks
+
+
+def _start_helper(task: Task, assignment: Assignment) -> bool:
+    alias = assignment.alias
+    # The slot is taken before the message is sent, so that messages do not pile up while all workers are busy.
+    slot = take_slot(alias, *range(1, _find_concurrency(task, alias)))
+    if slot is None:
+        return False
+    header = {
+        "slot": slot.number,
+        "token": str(slot.token),
+        "system": assignment.system,
+        "place": assignment.place,
+        "until": store_for(alias).now() + assignment.seconds,
+    }
+    # Only a worker of 0.3.0 reads the limit. It knows no slots, and would not stop at a system that hangs.
+    arguments = {"database": alias, "limit": 1}
+    # If this fails, the slot stays taken for its lease, so that the sweep does not wait for the broker at each claim.
+    return _send(task, arguments, {_HELPER_HEADER: json.dumps(header)})
+
+
+def _help(task: Task, alias: str, header: dict[str, Any]) -> Counter[str]:
+    sweeping.reset_connections()
+    # The slot gets a new token, so that a repeated message finds it gone.
+    if not Slot(alias, header["slot"], UUID(header["token"])).release():
+        return Counter()
+    if _find_concurrency(task, alias) == 1:  # This worker has another kind of pool than the sender.
+        return Counter()
+    slot = take_slot(alias, header["slot"])
+    if slot is None:
+        return Counter()
+    with slot.kept():
+        sweeping.load_operations()
+        seconds = header["until"] - store_for(alias).now()
+        return _count(sweeping.help_with(Assignment(alias, header["system"], header["place"], seconds)))
+
+
+def _find_concurrency(task: Task, alias: str) -> int:
+    if chosen := _read_header(task, CONCURRENCY_HEADER):
+        return int(chosen)
+    shares_process = threading.current_thread() is not threading.main_thread()
+    if shares_process or connections[alias].vendor == "sqlite":
+        return 1
+    return _DEFAULT_CONCURRENCY
+
+
+def _read_header(task: Task, name: str) -> Any:
+    # A worker also makes each header an attribute. That stays when Datadog or Sentry replace request.headers.
+    return getattr(task.request, name, None) or (task.request.headers or {}).get(name)
+
+
+def _send(task: Task, arguments: dict[str, Any], headers: dict[str, Any]) -> bool:
+    """Send another sweep task with the route, priority, time limits and headers of the running one."""
+    headers = {**(task.request.headers or {}), **headers}
+    if concurrency := _read_header(task, CONCURRENCY_HEADER):
+        headers[CONCURRENCY_HEADER] = concurrency
+    try:
+        task.apply_async(kwargs=arguments, headers=headers, expires=_EXPIRE_AFTER, retry=False, **_copy_options(task))
+    except Exception as error:  # noqa: BLE001 - each broker has errors of its own
+        logger.warning("A further sweep task could not be sent: %s", error_class(error))
+        return False
+    return True
+
+
+def _copy_options(task: Task) -> dict[str, Any]:
+    delivery = task.request.delivery_info or {}
+    time_limit, soft_time_limit = task.request.timelimit or (None, None)
+    options = {"priority": delivery.get("priority"), "time_limit": time_limit, "soft_time_limit": soft_time_limit}
+    if delivery.get("exchange"):
+        options["exchange"] = delivery["exchange"]
+        options["routing_key"] = delivery.get("routing_key")
+    else:
+        options["queue"] = delivery.get("routing_key")
+    return {name: value for name, value in options.items() if value is not None}
+
+
+def _count(claims: Iterable[SweptClaim]) -> Counter[str]:
+    return Counter(swept.outcome.value for swept in claims)

@@ -1,0 +1,45 @@
+"""End the pauses of postponed claims when their system is back.
+
+Each sweep tries one paused claim of a system early. Each postponed claim that then gets its answer ends the pauses of a
+few more. After an outage, this soon reaches them all. Among claims that fail for their own reasons, it stops at once.
+"""
+
+from __future__ import annotations
+
+from ..core.states import Record
+from ..storage import backlog
+
+_ENDED_BY_AN_ANSWER = 4
+
+_MANY = 10
+"""So many paused claims of one system suggest an outage."""
+
+_PROBE_FEW_AFTER = 300.0
+"""If there are fewer, the seconds for which each is left alone. Otherwise every sweep would try the same claim."""
+
+
+def probe_systems(alias: str) -> None:
+    """Make one paused claim of each system due, to find out whether the system is back."""
+    for system in backlog.find_paused_systems(alias):
+        paused = backlog.sample_paused(alias, system, limit=_MANY)
+        probe = max(filter(_waits_for_answer, paused), key=_find_idle_time, default=None)
+        if probe is None:
+            continue
+        if len(paused) == _MANY or _find_idle_time(probe) >= _PROBE_FEW_AFTER:
+            backlog.end_pauses_of(alias, [probe.id])
+
+
+def end_some(alias: str, system: str) -> None:
+    """Make a few paused claims due. Call this when a postponed claim of the system has got its answer."""
+    paused = backlog.sample_paused(alias, system, limit=_MANY)
+    waiting = [record.id for record in paused if _waits_for_answer(record)]
+    if waiting:
+        backlog.end_pauses_of(alias, waiting[:_ENDED_BY_AN_ANSWER])
+
+
+def _waits_for_answer(record: Record) -> bool:
+    return record.progress is not None and record.progress.awaited_call is not None
+
+
+def _find_idle_time(record: Record) -> float:
+    return -(record.lease_left or 0.0)

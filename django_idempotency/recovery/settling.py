@@ -1,0 +1,303 @@
+"""Settle one claim that this process has taken over: release it, finish its operation, or hold it.
+
+The ``resolver`` of an operation asks the other system, outside any transaction (``operations.resolving``).
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass, field
+from enum import Enum
+from math import inf
+from uuid import UUID, uuid4
+
+from django.db import Error as DatabaseFailure, connections
+
+from ..claims.claim import current_claim
+from ..claims.hold_reasons import NotKnownYet, UnexecutedCall, describe
+from ..claims.phased import PhasedClaim
+from ..claims.transactions import RequestTransactions
+from ..conf import current
+from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
+from ..core.open_calls import time_until_overdue
+from ..core.operations import Definition, UnknownCode
+from ..core.policy import IdempotencyPolicy
+from ..core.request_outcomes import RequestOutcome
+from ..core.scope import endpoint_of
+from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse
+from ..failpoints import hit_failpoint
+from ..operations.answers import NotExecuted
+from ..operations.run import run
+from ..operations.terms import restore_terms
+from ..signals import report
+from ..storage import Store, backlog, store_for
+from ..storage.ages import claims_in_flight
+from ..storage.connecting import repeat_if_broken
+from .choosing import SystemReply
+from .loading import definition_of
+from .view_codecs import find_view_codec
+
+logger = logging.getLogger("django_idempotency")
+
+_FIRST_PAUSE = 30.0
+_HOUR = _LONGEST_PAUSE = 3600.0
+
+# So many sweeps of one claim take about that long, with the pauses between them.
+_SWEEPS_IN_AN_HOUR = 8
+_SWEEPS_IN_A_DAY = 30
+
+
+class SweepOutcome(str, Enum):
+    RELEASED = "released"
+    """Nothing was saved under the key. It is free."""
+
+    FINISHED = "finished"
+    """The operation went on to its end. Its answer is sealed."""
+
+    POSTPONED = "postponed"
+    """The outcome is still unknown. A later sweep tries again."""
+
+    NEEDS_REVIEW = "needs_review"
+    """Only a person can decide. No sweeper takes the claim over again."""
+
+
+@dataclass(frozen=True)
+class SweptClaim:
+    id: UUID
+    operation: str | None
+    outcome: SweepOutcome
+    reason: str = ""
+    """Why the claim is postponed or needs review."""
+    error: Exception | None = field(default=None, compare=False, repr=False)
+    response: RecordedResponse | None = field(default=None, compare=False, repr=False)
+    reply: SystemReply = field(default=SystemReply.INCONCLUSIVE, compare=False, repr=False)
+    retry_after: float = field(default=0.0, compare=False, repr=False)
+    """The seconds that the other system has asked us to wait."""
+    was_swept_before: bool = field(default=False, compare=False, repr=False)
+
+
+def sweep_next(alias: str, system: str, place: float) -> SweptClaim | None:
+    """Take over a due claim of a system, and settle it. Return None if there is none.
+
+    The claim gets an owner token of the sweeper's own. That conditional write makes sure that no two sweepers settle
+    the same claim.
+    """
+    store = store_for(alias)
+    token = uuid4()
+    try:
+        record = backlog.take_due(alias, system, token, lease=current().LEASE.total_seconds(), place=place)
+        if record is None:
+            return None
+        hit_failpoint("after_taken")
+        return sweep_claim(store, record)
+    except DatabaseFailure:
+        raise
+    except Exception as error:
+        logger.exception("A record on %r cannot be read or resolved.", alias)
+        return _hold_unread(store, token, error)
+
+
+def _hold_unread(store: Store, token: UUID, error: Exception) -> SweptClaim | None:
+    reason = (
+        f"the record cannot be read or resolved ({describe(error)}): another version of the package may have written "
+        "it, or the settings do not fit its operation"
+    )
+    claim = claims_in_flight(store.alias).filter(owner_token=token).only("operation", "sweeps").first()
+    if claim is None:
+        return None
+    if claim.sweeps < _SWEEPS_IN_AN_HOUR:  # A deployment may be under way.
+        store.hold(claim.pk, token, reason, sweep_after=_pause_after(claim.sweeps))
+        return SweptClaim(claim.pk, claim.operation, SweepOutcome.POSTPONED, reason)
+    store.hold(claim.pk, token, reason, sweep_after=None)
+    return SweptClaim(claim.pk, claim.operation, SweepOutcome.NEEDS_REVIEW, reason)
+
+
+def sweep_claim(store: Store, record: Record) -> SweptClaim:
+    """Find out what became of a claim that this process has taken over."""
+    claim, definition = build_claim(store, record), definition_of(record)
+    reason, failure = "", None
+    try:
+        _expect_to_be_killed(store, claim, record, definition)
+        outcome = _resolve(claim, record, definition)
+    except Exception as error:
+        failure = error
+        if claim.sealed is None:
+            outcome, reason = _hold(claim, record, definition, error), describe(error)
+        else:
+            logger.exception("%s is finished; what its operation did afterwards failed.", record.id)
+            outcome = SweepOutcome.FINISHED
+    report_record(RequestOutcome(f"swept_{outcome.value}"), store, record)
+    operation = record.progress.operation if record.progress else None
+    return SweptClaim(
+        record.id,
+        operation,
+        outcome,
+        reason,
+        failure,
+        claim.sealed,
+        reply=_find_reply(claim, record, failure),
+        retry_after=_find_retry_after(claim, failure),
+        was_swept_before=record.sweeps > 1,
+    )
+
+
+def _find_reply(claim: PhasedClaim, record: Record, error: Exception | None) -> SystemReply:
+    """Return what the sweep of a claim has shown. If it has called several systems, one failure decides."""
+    if claim.progress is None:
+        return SystemReply.INCONCLUSIVE
+    if _find_refusal(claim, error):
+        return SystemReply.BUSY
+    if claim.progress.awaited_call is not None:
+        return SystemReply.NO_ANSWER
+    if claim.sealed is None or _has_given_up(claim, record):
+        return SystemReply.INCONCLUSIVE
+    return SystemReply.ANSWERED
+
+
+def _has_given_up(claim: PhasedClaim, record: Record) -> bool:
+    """Return whether the open call has counted as declined without another attempt."""
+    before = record.progress.awaited_call if record.progress else None
+    if before is None or claim.progress is None or not before.was_never_executed:
+        return False
+    after = claim.progress.step(before.name)
+    return after is not None and after.sends == before.sends
+
+
+def _find_refusal(claim: PhasedClaim, error: Exception | None) -> NotExecuted | None:
+    """Return the error with which a system has turned away a call or a resolver, also if the call stays in doubt."""
+    cause = claim.doubt.__cause__ if claim.doubt else error
+    return cause if isinstance(cause, NotExecuted) else None
+
+
+def _find_retry_after(claim: PhasedClaim, error: Exception | None) -> float:
+    refusal = _find_refusal(claim, error)
+    return max(0.0, refusal.retry_after) if refusal else 0.0
+
+
+def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record, definition: Definition | None) -> None:
+    """Record a reason that stays only if this sweep never ends, such as by its use of memory.
+
+    :raises NeedsReview: the last three sweeps did not end. A person can have it swept again.
+    """
+    killed = _KILLED.index(record.held_reason) + 1 if record.held_reason in _KILLED else 0
+    if killed == len(_KILLED):
+        raise NeedsReview("three sweepers in a row were killed at this operation")
+    if record.sweeps >= _SWEEPS_IN_AN_HOUR:  # Most claims are resolved before, and need no further statement.
+        pause = min(_pause_after(record.sweeps), _find_time_left(claim, definition))
+        store.hold(record.id, claim.row.owner_token, _KILLED[killed], sweep_after=max(pause, 0.0))
+
+
+_KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")
+
+
+def report_record(outcome: RequestOutcome, store: Store, record: Record) -> None:
+    report(outcome, endpoint_of(record.scope), record_id=record.id, using=store.alias)
+
+
+def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, error: Exception) -> SweepOutcome:
+    """Keep the claim in flight, with the reason, and decide whether a later sweep tries again."""
+    if isinstance(error, LeaseLost):
+        logger.warning("%s was taken over from this sweeper.", record.id)
+        return SweepOutcome.POSTPONED
+    error = claim.review_if_cut_off(error, record.attempts) or error
+    unexpected = None if isinstance(error, LoggableError | OutcomeUnknown) else error
+    if isinstance(claim.doubt, UnexecutedCall) and not isinstance(error, NeedsReview):
+        claim.back_off(claim.doubt)
+        return SweepOutcome.POSTPONED
+    # Attempts that were not executed follow each other quickly, and say nothing about how long this failure lasts.
+    sweeps = max(1, record.sweeps - (record.progress.not_executed if record.progress else 0))
+    time_left = _find_time_left(claim, definition)
+    if isinstance(error, NeedsReview) or _has_lasted(record, error, sweeps) or time_left <= 0:
+        logger.error("%s needs review.", record.id)
+        claim.hold(describe(error), sweep_after=None, cause=unexpected)
+        return SweepOutcome.NEEDS_REVIEW
+    retry_after = _find_retry_after(claim, error)
+    pause = min(retry_after or _pause_after(sweeps), time_left)
+    if retry_after and pause > claim.row.lease:
+        claim.end_lease_in(pause)  # A pause can be ended early, and does not keep a retry away.
+    claim.hold(describe(error), sweep_after=pause, cause=unexpected)
+    return SweepOutcome.POSTPONED
+
+
+def _has_lasted(record: Record, error: Exception, sweeps: int) -> bool:
+    """Return whether a failure has repeated itself for so long that somebody has to hear of it.
+
+    The number of sweeps alone does not tell, because pauses can end early.
+    """
+    if isinstance(error, NotKnownYet) or record.held_reason != describe(error):
+        return False
+    if isinstance(error, UnknownCode):
+        return sweeps >= _SWEEPS_IN_AN_HOUR and record.age >= _HOUR
+    return sweeps >= _SWEEPS_IN_A_DAY and record.age >= 22 * _HOUR
+
+
+def _pause_after(sweeps: int) -> float:
+    return min(_LONGEST_PAUSE, _FIRST_PAUSE * 2.0 ** min(sweeps - 1, 10))
+
+
+def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
+    """Return the seconds until the call without an answer is overdue. A person needs the time after that."""
+    open_call = claim.progress.open_call if claim.progress else None
+    if definition is None or open_call is None or open_call.system not in definition.systems:
+        return inf
+    try:
+        now = repeat_if_broken(connections[claim.store.alias], claim.store.now)
+    except DatabaseFailure:
+        return inf
+    return time_until_overdue(definition.options_of(open_call), open_call, now=now)
+
+
+def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) -> SweepOutcome:
+    if record.mode is IdempotencyMode.ATOMIC:
+        raise NeedsReview("an ATOMIC claim was committed without its outcome: something in the view commits by itself")
+    if record.progress is None:
+        if not claim.store.release(record.id, claim.row.owner_token):
+            raise LeaseLost
+        return SweepOutcome.RELEASED
+    if definition is None:
+        raise UnknownCode(
+            f"no operation {record.progress.operation!r} is declared in this process; "
+            "put it into a module named 'operations' of an installed app, which every sweeper imports"
+        )
+    if "body_codec" in record.progress.terms and claim.policy.body_codec is None:
+        raise UnknownCode(
+            f"the body_codec of {endpoint_of(record.scope)} is not found in ROOT_URLCONF; set it on the operation"
+        )
+    outer = current_claim.set(claim)  # for KeyRouter, as in a view
+    claim.guard_connections()
+    try:
+        claim.keep_locks()
+        claim.start_renewal()
+        run(claim, definition, is_retry=False)
+    finally:
+        claim.stop_renewal()
+        claim.restore_connections(has_failed=claim.sealed is None)
+        current_claim.reset(outer)
+    return SweepOutcome.FINISHED
+
+
+def build_claim(store: Store, record: Record) -> PhasedClaim:
+    """Return a claim that this process has taken over, with the terms of its operation and its view."""
+    definition = definition_of(record)
+    # Without an operation, nobody knows the policy here. The record must not expire before that of the view would.
+    unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)
+    policy = current().resolve(definition.policy if definition else unknown)
+    if record.progress and (terms := record.progress.terms):
+        own_codec = definition.policy.body_codec if definition else None
+        codec = (find_view_codec(record.scope) or own_codec) if "body_codec" in terms else None
+        policy = restore_terms(policy, terms, codec)
+    row = ClaimRow(
+        id=record.id,
+        scope=record.scope,
+        key=record.key,
+        fingerprint=record.fingerprint,
+        fingerprint_scheme=record.fingerprint_scheme,
+        owner_token=record.owner_token,
+        mode=IdempotencyMode.PHASED,
+        # The setting, as in the take-over. A longer lease of the operation would be renewed too late.
+        lease=current().LEASE.total_seconds(),
+        max_wait=policy.max_wait.total_seconds(),
+    )
+    claim = PhasedClaim(store, row, policy, RequestTransactions())
+    claim.taken_over, claim.progress = record, record.progress
+    return claim
