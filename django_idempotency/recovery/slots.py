@@ -62,11 +62,11 @@ def take_slot(alias: str, *numbers: int) -> Slot | None:
     slots = [Slot(alias, number, uuid4()) for number in numbers]
     holders = with_ages(claims_in_flight(alias)).filter(id__in=[slot.id for slot in slots])
     in_use = set()
-    for id, token, lease_left, age in holders.values_list("id", "owner_token", "lease_left", "age"):
+    for pk, token, lease_left, age in holders.values_list("id", "owner_token", "lease_left", "age"):
         if lease_left > timedelta(0) and age < _HANGS_AFTER:
-            in_use.add(id)
+            in_use.add(pk)
         else:
-            store_for(alias).release(id, token)
+            store_for(alias).release(pk, token)
     for slot in slots:
         if slot.id not in in_use and _claim(slot):
             return slot

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from math import inf
+from uuid import uuid4
 
 from django.db import Error as DatabaseFailure, connections
 
@@ -26,7 +27,7 @@ from ..internals.django import db
 from ..monitoring import history
 from ..outbox.sending import send_due
 from ..signals import report
-from ..storage import backlog, store_for
+from ..storage import backlog
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..storage.errors import error_class
@@ -73,7 +74,7 @@ class Assignment:
 
 def find_stale(alias: str, *, limit: int) -> list[Record]:
     """Return the claims that :func:`sweep` would take over now, the longest expired first."""
-    return store_for(alias).stale(limit, stale_after=current().STALE_AFTER.total_seconds())
+    return backlog.list_due(alias, limit=limit)
 
 
 def sweep(alias: str, *, limit: int) -> Iterator[SweptClaim]:
@@ -92,6 +93,7 @@ def prepare(alias: str) -> None:
     drop_if_read_only(connections[alias])
     repeat_if_broken(connections[alias], partial(_require_unlocked, alias))
     _record_history(alias)
+    backlog.add_atomic_claims(alias)
     # Reported even if nothing is stale: ``status`` has to know that a sweeper runs.
     report(RequestOutcome.SWEEP, alias, using=alias)
     reset_connections()
@@ -225,7 +227,7 @@ def reset_connections() -> None:
 def _require_unlocked(alias: str) -> None:
     """Leave everything to the next sweep while the table is locked. Sweeps that waited would take all workers."""
     with time_limit(alias):
-        claims_in_flight(alias).exists()
+        claims_in_flight(alias).filter(pk=uuid4()).exists()
 
 
 def _record_history(alias: str) -> None:
