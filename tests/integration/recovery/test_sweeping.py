@@ -376,7 +376,7 @@ def test_a_record_that_cannot_be_read_needs_review_and_does_not_stop_the_others(
     unreadable = stale(workshop, [TimeoutError()])
     broken = workshop.row().pk
     yesterday = timezone.now() - timedelta(days=1)
-    workshop.change(steps=[{"name": "x", "kind": "dance"}], lease_expires_at=yesterday, sweeps=7)
+    workshop.change(steps=[{"name": "x", "kind": "dance"}], lease_expires_at=yesterday, sweep_after=None, sweeps=7)
     claim = workshop.abandoned(unreadable)
     assert [record.id for record in sweeping.find_stale(workshop.alias, limit=9)] == [claim.id]
     assert "cannot be read" in caplog.text
