@@ -63,6 +63,7 @@ class Outage:
         self.bank.hangs = True
         latecomers = self.healthy[-10:]  # They stand behind the whole backlog.
         self.shop.take_payments([intent for intent in self.intents if intent not in latecomers])
+        self.shop.processes.wait_until(self.have_sweepers_hung, "Celery and the old sweeper call the bank that hangs")
         self.shop.take_payments(latecomers)
         self.say(f"{len(self.intents):,} customers have tried to pay, and are gone")
         deadline = time.monotonic() + GIVE_UP_SECONDS
@@ -71,6 +72,10 @@ class Outage:
         done = self.shop.query("SELECT intent FROM shop_effect WHERE kind = 'receipt'")
         self.say(f"{len(done):,} of {len(self.healthy):,} payments at the healthy bank are done")
         return {intent for (intent,) in done}
+
+    def have_sweepers_hung(self):
+        senders = self.bank.count_calls(None)
+        return "old-sweeper" in senders and any(worker in senders for worker in QUEUES)
 
     def recover(self):
         self.bank.calls_a_second = FIRST_RATE_LIMIT
@@ -140,7 +145,6 @@ def run(folder, payments, release):
         f"Killed: {list_counts(outage.killed)}.\n"
         f"Of {payments:,} payments: {', '.join(f'{len(intents):,} {name}' for name, intents in verdict.items())}."
     )
-    assert any(call.sender == "old-sweeper" for call in outage.bank.calls), "the old sweeper took no part"
     return not any(verdict.values())
 
 
