@@ -204,8 +204,11 @@ def _in_index_order(alias: str) -> Iterator[None]:
     if connection.vendor != "postgresql":
         yield
         return
+    begins = connection.get_autocommit()
     with not_left_open(connection), transaction.atomic(using=alias):
         with connection.cursor() as cursor:
+            if begins:  # Under SERIALIZABLE, this read would conflict with the writes of requests.
+                cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             if not store_for(alias).partitioned:
                 cursor.execute("SET LOCAL citus.propagate_set_commands = 'local'")
             cursor.execute("SET LOCAL enable_sort = off")

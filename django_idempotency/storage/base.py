@@ -160,17 +160,6 @@ class Store(Protocol):
         """
         ...
 
-    def stale(self, limit: int, *, stale_after: float) -> list[Record]:
-        """Return stale claims, the longest expired first.
-
-        :param stale_after: for claims that have no ``stale_after`` of their own.
-        """
-        ...
-
-    def take_stale(self, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
-        """Own the first stale claim that no other sweeper is just taking over."""
-        ...
-
     def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
         """Own a claim whose lease has been over for ``stale_after``, unless it is paused or its row is locked."""
         ...

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta, timezone
-from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -33,7 +32,7 @@ from ..core.states import (
 from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from .ages import NOT_SEALED
-from .base import COLUMNS, NEVER, Lease, as_kept, record_from, skip_unreadable
+from .base import COLUMNS, NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
 from .schema import refuse_format_1
 
@@ -205,27 +204,6 @@ class PortableStore:
         )
         return held == 1
 
-    def stale(self, limit: int, *, stale_after: float) -> list[Record]:
-        now = self._now()
-        rows = self._stale(limit, stale_after, now)
-        return skip_unreadable(self.alias, [(row.id, partial(_record, row, now)) for row in rows])
-
-    def _stale(self, limit: int, stale_after: float, now: datetime) -> list[IdempotencyKey]:
-        due = Q(sweep_after=None) | Q(sweep_after__lte=now)
-        expired = self._keys.filter(due, state=State.IN_FLIGHT.value, lease_expires_at__lte=now)
-        # Python adds the durations, since SQLite has none. The rows in flight are few.
-        return [row for row in expired.order_by("lease_expires_at") if _stale_at(row, stale_after) <= now][:limit]
-
-    def take_stale(self, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
-        for row in self._stale(_TRIES, stale_after, self._now()):
-            # The owner may have renewed the lease since the query, under the same token.
-            expired = self._owned(row.id, row.owner_token).filter(lease_expires_at__lte=self._now())
-            record = self.find(row.id) if self._take(row.id, expired, owner_token, lease) else None
-            # If this process was suspended in between, somebody else may own it by now.
-            if record is not None and record.owner_token == owner_token:
-                return record
-        return None
-
     def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
         now = self._now()
         stale = self._keys.filter(
@@ -306,10 +284,6 @@ class PortableStore:
         return taken == 1
 
 
-# How many claims a sweeper may lose to other workers before it gives up for this round.
-_TRIES = 20
-
-
 def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]:
     # A separate function keeps the body out of the local variables of seal(), which an error report would show.
     headers, body = write_response(id, response)
@@ -318,12 +292,6 @@ def _response_columns(id: UUID, response: RecordedResponse) -> dict[str, object]
 
 def _one_more(column: str) -> Least:
     return Least(models.F(column) + 1, models.Value(32767))
-
-
-def _stale_at(row: IdempotencyKey, stale_after: float) -> datetime:
-    return (row.lease_expires_at or as_kept(NEVER)) + timedelta(
-        seconds=stale_after if row.stale_after is None else row.stale_after
-    )
 
 
 def _found(keys: models.QuerySet[IdempotencyKey], now: datetime) -> Record | None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import math
 import string
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Any
 from uuid import UUID
 from weakref import WeakKeyDictionary
@@ -32,7 +32,7 @@ from ..core.states import (
     Verdict,
 )
 from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
-from .base import NEVER, Lease, as_kept, record_from, skip_unreadable
+from .base import NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
 from .errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
 from .round_trips import Arguments, execute_after, may_send_commit, stopped_before_commit
@@ -61,14 +61,6 @@ SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLo
 FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
 """
 _NOW = f"SELECT extract(epoch FROM clock_timestamp())::float8, {PRIMARY}"  # noqa: S608
-_STALE = """
-FROM idempotency_key_in_flight AS k
-WHERE k.lease_expires_at + make_interval(secs => coalesce(k.stale_after, %s)) <= clock_timestamp()
-    AND (k.sweep_after IS NULL OR k.sweep_after <= clock_timestamp())
-ORDER BY k.lease_expires_at
-LIMIT %s
-"""
-_LIST_STALE = f"SELECT k.id, idempotency_record_v2(k)::text {_STALE}"
 _TAKE = """
 UPDATE idempotency_key_in_flight AS taken SET
     owner_token = %s,
@@ -78,7 +70,6 @@ UPDATE idempotency_key_in_flight AS taken SET
 WHERE {condition}
 RETURNING taken.id, idempotency_record_v2(taken)::text
 """
-_TAKE_STALE = _TAKE.format(condition=f"id = (SELECT k.id {_STALE} FOR UPDATE SKIP LOCKED)")
 _LOCK_IF_STALE = """
 SELECT id FROM idempotency_key_in_flight
 WHERE id = %s AND lease_expires_at + make_interval(secs => %s) <= clock_timestamp()
@@ -297,17 +288,6 @@ class PostgresStore:
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False
     ) -> bool:
         return self._changed(_HOLD, (reason, end_lease, sweep_after, NEVER, id, owner_token)) == 1
-
-    def stale(self, limit: int, *, stale_after: float) -> list[Record]:
-        with connections[self.alias].cursor() as cursor:
-            cursor.execute(_LIST_STALE, (stale_after, limit))
-            return skip_unreadable(
-                self.alias, [(row[0], partial(_record, row[0], row[1])) for row in cursor.fetchall()]
-            )
-
-    def take_stale(self, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
-        with connections[self.alias].cursor() as cursor:
-            return _first(cursor) if _executed(cursor, _TAKE_STALE, (owner_token, lease, stale_after, 1)) else None
 
     def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
         with connections[self.alias].cursor() as cursor:

@@ -23,9 +23,11 @@ def database() -> Iterator[None]:
 
 @contextmanager
 def created(name: str, template: str = "template1") -> Iterator[None]:
-    drop = f'DROP DATABASE IF EXISTS "{name}"'
+    quoted = connection.ops.quote_name(name)
+    options = f'TEMPLATE "{template}"' if connection.vendor == "postgresql" else ""
+    drop = f"DROP DATABASE IF EXISTS {quoted}"
     _on_server(drop)
-    _on_server(f'CREATE DATABASE "{name}" TEMPLATE "{template}"')
+    _on_server(f"CREATE DATABASE {quoted} {options}")
     try:
         yield
     finally:
@@ -42,6 +44,8 @@ def make_tables() -> None:
     from . import peer_views
 
     call_command("migrate", run_syncdb=True, verbosity=0)
+    if connection.vendor != "postgresql":
+        return
     with connection.cursor() as cursor:
         cursor.execute(Path(__file__).with_name("floor.sql").read_text(encoding="utf-8"))
     peer_views.prepare()

@@ -14,14 +14,21 @@ from django.db import connection
 
 
 def machine() -> str:
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT current_setting('server_version'), current_setting('fsync')")
-        postgres, fsync = cursor.fetchone()
     packages = ", ".join(f"{name} {version(name)}" for name in ("Django", "djangorestframework", "psycopg"))
     return (
-        f"{os.cpu_count()} cores ({_processor()}), {platform.system()}, PostgreSQL {postgres.split()[0]}, "
-        f"fsync {fsync},\nPython {platform.python_version()}, {packages}"
+        f"{os.cpu_count()} cores ({_processor()}), {platform.system()}, {_server()},\n"
+        f"Python {platform.python_version()}, {packages}"
     )
+
+
+def _server() -> str:
+    with connection.cursor() as cursor:
+        if connection.vendor == "mysql":
+            cursor.execute("SELECT version()")
+            return f"{connection.display_name} {cursor.fetchone()[0]}"
+        cursor.execute("SELECT current_setting('server_version'), current_setting('fsync')")
+        postgres, fsync = cursor.fetchone()
+    return f"PostgreSQL {postgres.split()[0]}, fsync {fsync}"
 
 
 def _processor() -> str:

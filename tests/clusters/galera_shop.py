@@ -3,10 +3,11 @@
 import logging
 from logging.handlers import BufferingHandler
 from typing import NamedTuple
+from unittest.mock import patch
 
 import django
 from django.conf import settings
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import connection
 from django.http import JsonResponse
 from django.test import Client
@@ -46,9 +47,25 @@ def migrate():
         cursor.execute("CREATE TABLE booking (id int AUTO_INCREMENT PRIMARY KEY, intent text)")
 
 
+def index_large_table():
+    """Migrate as if one key were too many. Return the statements that the refusal asks for, if there is one."""
+    with patch("django_idempotency.storage.backlog_indexes._MOST_ROWS_ON_GALERA", 0):
+        try:
+            call_command("migrate", "django_idempotency", verbosity=0)
+        except CommandError as error:
+            return str(error).splitlines()[-1].split(";")[:-1]
+    return []
+
+
+def remove_indexes():
+    call_command("migrate", "django_idempotency", "0005", verbosity=0)
+
+
 def book(intent):
     with connection.cursor() as cursor:
-        cursor.execute("SELECT GET_LOCK('gate', 60), RELEASE_LOCK('gate')")  # The test can stop a view here.
+        # The test can stop a view here. Through Django's cursor, this lock would cause a warning.
+        with connection.wrap_database_errors:
+            cursor.cursor.execute("SELECT GET_LOCK('gate', 60), RELEASE_LOCK('gate')")
         cursor.execute("INSERT INTO booking (intent) VALUES (%s)", [intent])
         return {"id": cursor.lastrowid}
 

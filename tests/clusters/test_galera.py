@@ -53,6 +53,7 @@ def clients(nodes):
 
 
 def test_each_intent_takes_effect_once_through_races_stale_reads_and_a_lost_quorum(nodes, clients):
+    index_node_by_node(nodes, clients)
     race(nodes, clients)
     lose_inside_the_view(nodes, clients)
     retry_on_a_node_that_lags(nodes, clients)
@@ -67,6 +68,22 @@ def test_each_intent_takes_effect_once_through_races_stale_reads_and_a_lost_quor
         answered.append((f"{view}-{name}", json.loads(body)["id"]))
     for node in nodes:
         assert read_bookings(node) == sorted(answered)  # none is doubled or lost
+
+
+def index_node_by_node(nodes, clients):
+    migrator = clients.workers[nodes[0]]
+    migrator.submit(shop.remove_indexes).result()
+    clients.until_done(nodes[0], "phased", "unindexed")
+    statements = migrator.submit(shop.index_large_table).result()
+    assert statements
+    for number, node in enumerate(nodes):
+        read_bookings(node)  # It has applied the new columns after that.
+        with node.connect() as session:
+            for statement in ("USE shop", *statements):
+                session.query(statement)
+        node.wait_for()
+        clients.until_done(node, "phased", f"indexed-{number}")
+    assert migrator.submit(shop.index_large_table).result() == []
 
 
 def race(nodes, clients):

@@ -191,6 +191,6 @@ def taken_over(workshop: Workshop, rival: Any) -> Record:
     """A sweeper on another session owns what is in flight, before its owner knows of anything."""
     workshop_keys = IdempotencyKey.objects.using(rival.alias).filter(state="in_flight")
     workshop_keys.update(lease_expires_at=timezone.now() - timedelta(hours=1))
-    record: Record | None = rival.store.take_stale(uuid4(), lease=30.0, stale_after=0.0)
+    record: Record | None = rival.store.take_if_stale(workshop_keys.get().pk, uuid4(), lease=30.0, stale_after=0.0)
     assert record is not None
     return record

@@ -347,7 +347,7 @@ class TestRefused:
     @pytest.mark.full
     def test_a_sweeper_has_taken_it_up_since(self, person, outside):
         key = held()
-        assert Keys("default").store.take_stale(new_claim().owner_token, lease=0.0, stale_after=0.0).id == key.pk
+        assert Keys("default").store.take_if_stale(key.pk, new_claim().owner_token, lease=0.0, stale_after=0.0)
         for slug in SLUGS:
             assert "since you looked at it" in told(decide(person, key, slug)), slug
         assert now(key).state == "in_flight"
@@ -468,7 +468,7 @@ class TestRaces:
     def test_a_sweeper_is_just_taking_it(self, rivals, while_open, outside):
         key = held()
         response = while_open(
-            lambda: Keys("default").store.take_stale(new_claim().owner_token, lease=30.0, stale_after=0.0),
+            lambda: Keys("default").store.take_if_stale(key.pk, new_claim().owner_token, lease=30.0, stale_after=0.0),
             lambda: decide(rivals, key, "release"),
         )
         assert "works under this key" in told(response)

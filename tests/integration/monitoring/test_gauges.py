@@ -12,6 +12,7 @@ from django.utils import timezone
 from django_idempotency.checks.health import stale_claims
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring.gauges import Gauges, count_claims, gauges
+from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.base import NEVER
 from tests.integration.management.test_show_release_forget import command
 from tests.support.backends import on_both_stores, on_sqlite
@@ -59,7 +60,7 @@ def test_stuck_is_only_what_a_sweeper_could_take_up_now(empty):
         change(empty, empty.lapsed(new_claim()), **columns)
     found = look(empty)
     assert (found.in_flight, found.held, found.stale) == (4, 4, 2)
-    assert len(empty.store.stale(10, stale_after=0.0)) == found.stale
+    assert len(list_due(empty.alias, limit=10)) == found.stale
     assert found.needs_review == 1
     assert stale_claims(empty.alias, longer_than=timedelta(0))[0] == found.stale, "as the check counts"
 

@@ -25,6 +25,7 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount, StagedTask
 from django_idempotency.monitoring.history import add_counts
 from django_idempotency.retention import chunks, pruning
 from django_idempotency.storage import galera, staged_tasks
+from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
 from django_idempotency.storage.errors import is_connection_failure, transient_cause
 from django_idempotency.storage.transaction_state import require_same_transaction
@@ -509,7 +510,7 @@ def test_a_sweeper_finds_exactly_the_values_that_an_operation_has_stored(keys, v
     claim = keys.own(new_claim())
     progress = Progress("payout", {"value": value}, (Step("reserve", StepKind.PHASE, done=True, result=value),))
     assert keys.advance(claim, progress, lease=0.0, stale_after=0.0)
-    assert [each.progress for each in keys.store.stale(1000, stale_after=0.0) if each.id == claim.id] == [progress]
+    assert [each.progress for each in list_due(keys.alias, limit=1000) if each.id == claim.id] == [progress]
     assert keys.seal(claim, least_steps=2) is Sealing.LOST
     assert keys.seal(claim, least_steps=1) is Sealing.SEALED
 

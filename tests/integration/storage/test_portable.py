@@ -16,6 +16,7 @@ from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.states import Verdict
 from django_idempotency.retention import coverage
+from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.portable import PortableStore
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
@@ -111,9 +112,9 @@ def test_without_time_zone_support_leases_expiry_and_what_is_for_a_person_are_th
     assert keys.claim(rival_of(claim)).verdict is Verdict.FOUND
     expired = keys.expired(new_claim())
     assert keys.claim(rival_of(expired)).verdict is Verdict.CLAIMED
-    left, due = keys.lapsed(new_claim()), keys.lapsed(new_claim())
+    left, due = keys.own(new_claim(lease=-900.0)), keys.own(new_claim(lease=-900.0))
     assert keys.store.hold(left.id, left.owner_token, "nobody knows", sweep_after=None)
-    stale = [record.id for record in keys.store.stale(99, stale_after=0.0)]
+    stale = [record.id for record in list_due(keys.alias, limit=99)]
     assert (due.id in stale, left.id in stale) == (True, False)
 
 

@@ -377,10 +377,14 @@ def test_a_sweeper_passes_by_what_is_just_being_sealed_and_goes_on(alone, rival)
     sealing, stale_one = begun(alone, STARTED, lease=EARLIEST - 1), begun(alone, STARTED, lease=EARLIEST)
 
     def fail(execute, sql, params, many, context):
+        if "UPDATE" not in sql:
+            return execute(sql, params, many, context)
         return execute("DO $$ BEGIN RAISE serialization_failure; END $$", None, many, context)
 
-    def fail_until_sealed(execute, *statement):
-        return fail(execute, *statement) if alone.seal(sealing) is Sealing.SEALED else execute(*statement)
+    def fail_until_sealed(execute, sql, *more):
+        if "UPDATE" in sql and alone.seal(sealing) is Sealing.SEALED:
+            return fail(execute, sql, *more)
+        return execute(sql, *more)
 
     with connections[rival.alias].execute_wrapper(fail):
         assert take(rival) is None, "it gives up in the end"
@@ -465,17 +469,16 @@ def test_what_waited_for_a_take_over_changes_nothing(alone, rival, backend):
 # --- SQLite alone ---
 
 
-@on_sqlite
+@on_both_stores
 def test_an_owner_that_comes_further_in_the_last_moment_is_left_alone(alone, monkeypatch):
-    """Between the look and the take-over, which are two statements here: the token is the same, the lease is not."""
+    """Between the look and the take-over, which are two statements: the token is the same, the lease is not."""
     claim = begun(alone, STARTED, lease=EARLIEST)
-    look = alone.store._stale
+    take_if_stale = alone.store.take_if_stale
 
-    def looked(*args, **kwargs):
-        seen = look(*args, **kwargs)
+    def take_too_late(*args, **kwargs):
         assert advance(alone, claim, ANSWERED)
-        return seen
+        return take_if_stale(*args, **kwargs)
 
-    monkeypatch.setattr(alone.store, "_stale", looked)
+    monkeypatch.setattr(alone.store, "take_if_stale", take_too_late)
     assert take(alone) is None
     assert alone.store.find(claim.id).owner_token == claim.owner_token

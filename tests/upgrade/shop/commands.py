@@ -33,6 +33,11 @@ def sweep():
     call_command("idempotency", "sweep")
 
 
+def answer(derived_key):
+    operations = import_module("django_idempotency.operations")
+    return import_module("django_idempotency.recovery").answer_call(derived_key, operations.Happened("by webhook"))
+
+
 def stage_task(text):
     import_module("shop.staged").leave(text)
 
