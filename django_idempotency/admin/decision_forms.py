@@ -18,7 +18,7 @@ from ..core.states import ClaimVersion, IdempotencyMode
 from ..operations.answers import WITHOUT_CONTENT
 from ..recovery import decisions
 from ..recovery.display import ON_SCREEN
-from ..recovery.sweeping import SweepOutcome, SweptClaim
+from ..recovery.settling import SweepOutcome, SweptClaim
 
 Note = Callable[[], object]
 Message = tuple[int, str]

@@ -23,7 +23,7 @@ from ..core.states import State
 from ..core.wording import in_words, number_of
 from ..models import IdempotencyKey
 from ..monitoring import history
-from ..recovery.sweeping import load_operations
+from ..recovery.loading import load_operations
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for

@@ -16,7 +16,7 @@ from ..discovery.protections import drf_inspection, protections_of
 from ..discovery.views import views_in_use
 from ..functions import registered_names
 from ..monitoring import history
-from ..recovery.sweeping import load_operations
+from ..recovery.loading import load_operations
 from ..retention.chunks import latest
 from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now

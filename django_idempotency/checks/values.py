@@ -23,7 +23,7 @@ from ..core.money import find_money_type
 from ..core.value_types import class_named, find_class_name, find_functions
 from ..core.values import KEPT_IN_CLASSES
 from ..functions import registered_functions
-from ..recovery.sweeping import load_operations
+from ..recovery.loading import load_operations
 from .ids import found
 
 _JSON = (dict, list, str, bool, float, NoneType)

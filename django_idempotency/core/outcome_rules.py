@@ -8,7 +8,7 @@ If the status of a response says too little, such as 200 for a form that is show
 
 Some keys are released whatever the rules say: if an exception leaves the view, if a view refuses the request after a
 temporary database error (``claims.failures``), if a view in PHASED mode has begun no operation (``claims.phased``), if
-a stale claim has no operation (``recovery.sweeping``), and if a person decides so (``recovery.decisions``).
+a stale claim has no operation (``recovery.settling``), and if a person decides so (``recovery.decisions``).
 """
 
 from __future__ import annotations

@@ -18,27 +18,31 @@ _PROBE_FEW_AFTER = 300.0
 """If there are fewer, the seconds for which each is left alone. Otherwise every sweep would try the same claim."""
 
 
-def probe_systems(alias: str) -> None:
-    """Make one paused claim of each system due, to find out whether the system is back."""
-    for system in backlog.find_paused_systems(alias):
-        paused = backlog.sample_paused(alias, system, limit=_MANY)
-        probe = max(filter(_waits_for_answer, paused), key=_find_idle_time, default=None)
-        if probe is None:
-            continue
-        if len(paused) == _MANY or _find_idle_time(probe) >= _PROBE_FEW_AFTER:
-            backlog.end_pauses_of(alias, [probe.id])
+def probe(alias: str, system: str) -> None:
+    """Make one paused claim due, to find out whether its system is back."""
+    paused = backlog.sample_paused(alias, system, limit=_MANY)
+    waiting = _choose_waiting(paused)
+    if not waiting:
+        return
+    if len(paused) == _MANY or _find_idle_time(waiting[0]) >= _PROBE_FEW_AFTER:
+        backlog.end_pauses_of(alias, [waiting[0].id])
 
 
 def end_some(alias: str, system: str) -> None:
     """Make a few paused claims due. Call this when a postponed claim of the system has got its answer."""
-    paused = backlog.sample_paused(alias, system, limit=_MANY)
-    waiting = [record.id for record in paused if _waits_for_answer(record)]
+    waiting = _choose_waiting(backlog.sample_paused(alias, system, limit=_MANY))
     if waiting:
-        backlog.end_pauses_of(alias, waiting[:_ENDED_BY_AN_ANSWER])
+        backlog.end_pauses_of(alias, [record.id for record in waiting[:_ENDED_BY_AN_ANSWER]])
 
 
-def _waits_for_answer(record: Record) -> bool:
+def waits_for_answer(record: Record) -> bool:
+    """Return whether the pause of this claim can end early."""
     return record.progress is not None and record.progress.awaited_call is not None
+
+
+def _choose_waiting(paused: list[Record]) -> list[Record]:
+    """Return the claims that wait for an answer, the longest untried first."""
+    return sorted(filter(waits_for_answer, paused), key=_find_idle_time, reverse=True)
 
 
 def _find_idle_time(record: Record) -> float:

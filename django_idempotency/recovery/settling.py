@@ -35,6 +35,7 @@ from ..storage.ages import claims_in_flight
 from ..storage.connecting import repeat_if_broken
 from .choosing import SystemReply
 from .loading import definition_of
+from .pauses import waits_for_answer
 from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")
@@ -220,15 +221,16 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
 
 
 def _has_lasted(record: Record, error: Exception, sweeps: int) -> bool:
-    """Return whether a failure has repeated itself for so long that somebody has to hear of it.
-
-    The number of sweeps alone does not tell, because pauses can end early.
-    """
+    """Return whether a failure has repeated itself for so long that somebody has to hear of it."""
     if isinstance(error, NotKnownYet) or record.held_reason != describe(error):
         return False
     if isinstance(error, UnknownCode):
-        return sweeps >= _SWEEPS_IN_AN_HOUR and record.age >= _HOUR
-    return sweeps >= _SWEEPS_IN_A_DAY and record.age >= 22 * _HOUR
+        least_sweeps, least_age = _SWEEPS_IN_AN_HOUR, _HOUR
+    else:
+        least_sweeps, least_age = _SWEEPS_IN_A_DAY, 22 * _HOUR
+    if waits_for_answer(record) and record.age < least_age:
+        return False  # Its pauses may have ended early.
+    return sweeps >= least_sweeps
 
 
 def _pause_after(sweeps: int) -> float:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from typing import Any
 from uuid import UUID, uuid4
 
 from django.db import Error as DatabaseFailure
@@ -60,7 +61,7 @@ class Slot:
 def take_slot(alias: str, *numbers: int) -> Slot | None:
     """Take the first of these slots that is free. Return None if all are in use."""
     slots = [Slot(alias, number, uuid4()) for number in numbers]
-    holders = with_ages(claims_in_flight(alias)).filter(id__in=[slot.id for slot in slots])
+    holders: Any = with_ages(claims_in_flight(alias)).filter(id__in=[slot.id for slot in slots])
     in_use = set()
     for pk, token, lease_left, age in holders.values_list("id", "owner_token", "lease_left", "age"):
         if lease_left > timedelta(0) and age < _HANGS_AFTER:

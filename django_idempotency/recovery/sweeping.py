@@ -118,7 +118,8 @@ class Sweep:
 
     def run(self) -> Iterator[SweptClaim]:
         """Settle claims, and between them send staged tasks. Call ``send_last_tasks`` afterwards."""
-        pauses.probe_systems(self.alias)
+        for system in backlog.find_paused_systems(self.alias):
+            pauses.probe(self.alias, system)
         last_sent = time.monotonic()
         gap = _LOOK_EVERY
         for swept in self.settle_claims():
@@ -180,6 +181,8 @@ class Sweep:
             system.note(swept.reply, retry_after=swept.retry_after, began=began, now=time.monotonic())
             if swept.reply is SystemReply.ANSWERED:
                 self._start_helpers(system)
+            elif swept.retry_after:  # The system is up, so another claim may get through after that time.
+                pauses.probe(self.alias, system.name)
         return swept
 
     def _start_helpers(self, system: SystemState) -> None:

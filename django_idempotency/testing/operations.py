@@ -21,7 +21,7 @@ from ..core.states import ClaimVersion
 from ..functions import run_under_key
 from ..operations import Answer, Operation
 from ..operations.answers import RUN, read_body
-from ..recovery.sweeping import SweptClaim, sweep_claim
+from ..recovery.settling import SweptClaim, sweep_claim
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, needs_review
 from ..storage.contents import write_progress

@@ -110,6 +110,12 @@ class TestSharingTime:
         stuck(workshop, 8, then=clock.hang)
         assert (run(workshop), clock.now) == ({"postponed": 3}, 60)
 
+    def test_a_database_waits_only_for_the_share_of_one_whose_system_hangs(self, workshop, clock, lab, settings):
+        stuck(workshop, 8, then=clock.hang)
+        other = lab.session()
+        settings.IDEMPOTENCY = {"DATABASES": (workshop.alias, other)}
+        assert tasks.sweep()[workshop.alias] == {"postponed": 3}
+
 
 class TestWidth:
     def test_each_answer_doubles_the_work_up_to_the_bound(self, workshop):
@@ -130,7 +136,8 @@ class TestWidth:
     def test_calls_that_are_given_up_do_not_count_as_answers(self, workshop):
         stuck(workshop, 4, first=NotExecuted)
         let_time_pass(workshop.alias, timedelta(hours=1))
-        assert run(workshop, concurrency=8, start_helper=(start := Mock())) == {"finished": 4}
+        start = Mock()
+        assert run(workshop, concurrency=8, start_helper=start) == {"finished": 4}
         start.assert_not_called()
 
     def test_an_answer_starts_no_helper_if_the_next_system_hangs(self, workshop):
@@ -142,12 +149,14 @@ class TestWidth:
 
         begin(workshop, workshop.declare(pay, downstream_takes_keys=True, systems=[bank]), 4)
         card.side_effect = None
-        assert run(workshop, concurrency=8, start_helper=(start := Mock())) == {"postponed": 4}
+        start = Mock()
+        assert run(workshop, concurrency=8, start_helper=start) == {"postponed": 4}
         start.assert_not_called()
 
     def test_after_a_rate_limit_the_same_sweep_goes_on_and_widens(self, workshop, clock):
         stuck(workshop, 8, then=[NotExecuted(retry_after=2)] * 2 + ["paid"] * 6)
-        assert run(workshop, concurrency=8, start_helper=(start := Mock())) == {"postponed": 2, "finished": 6}
+        start = Mock()
+        assert run(workshop, concurrency=8, start_helper=start) == {"postponed": 2, "finished": 6}
         assert (round(clock.now), start.call_count) == (3, 2)
 
 
@@ -157,10 +166,17 @@ class TestPauses:
         pause_all(workshop)
         assert run(workshop) == {"finished": 15}
 
+    def test_a_rate_limit_at_the_early_attempt_does_not_end_the_sweep(self, workshop, clock):
+        stuck(workshop, 12, then=[NotExecuted(retry_after=1)] + ["paid"] * 11)
+        pause_all(workshop)
+        assert run(workshop) == {"postponed": 1, "finished": 11}
+
     def test_a_system_that_is_still_down_gets_one_early_attempt_which_hastens_no_review(self, workshop):
         stuck(workshop, 12, then=TimeoutError)
         pause_all(workshop, sweeps=40)
         assert run(workshop) == {"postponed": 1}
+        workshop.change(claimed_at=timezone.now() - timedelta(days=1))
+        assert run(workshop) == {"needs_review": 1}
 
     def test_a_single_paused_claim_is_left_alone_for_five_minutes_while_others_succeed(self, workshop):
         stuck(workshop, 2)

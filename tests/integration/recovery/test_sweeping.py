@@ -195,7 +195,7 @@ def test_what_fails_for_a_day_needs_review(workshop):
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     workshop.lapse()
-    workshop.change(sweeps=28, claimed_at=timezone.now() - timedelta(days=1))
+    workshop.change(sweeps=28)
     assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
@@ -336,10 +336,14 @@ def test_a_connection_that_broke_while_the_other_side_was_asked_does_not_keep_it
 @pytest.mark.full
 def test_that_nobody_knows_the_time_postpones_it(workshop, monkeypatch):
     if not workshop.store.partitioned:
-        pytest.skip("the other stores need the time to find a stale claim at all")
-    stale(workshop, [TimeoutError()], resolver=look_up(Unknown()))
-    monkeypatch.setattr(type(workshop.store), "now", Mock(side_effect=OperationalError))
-    assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
+        pytest.skip("the other stores need the time to hold a claim")
+
+    def resolver(_record):
+        monkeypatch.setattr(type(workshop.store), "now", Mock(side_effect=OperationalError))
+        return Unknown()
+
+    stale(workshop, [TimeoutError()], resolver=resolver)
+    assert [swept.outcome for swept in workshop.sweep(limit=1)] == [SweepOutcome.POSTPONED]
 
 
 def test_code_that_has_changed_sends_nothing_again(workshop):
@@ -393,6 +397,7 @@ def test_a_record_that_cannot_be_read_needs_review_and_does_not_stop_the_others(
 @pytest.mark.full
 def test_an_operation_that_exceeds_the_limits_of_the_settings_does_not_stop_the_sweep(workshop, settings, caplog):
     stale(workshop, [TimeoutError(), "yes"], downstream_takes_keys=True, retention=timedelta(days=7))
+    workshop.change(sweep_after=None)  # so that it is the longest due
     claim = workshop.abandoned(payment(workshop, ["yes"]), ago=60)
     settings.IDEMPOTENCY |= {"MAX_RETENTION": timedelta(days=2)}
     assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED, SweepOutcome.RELEASED]
