@@ -5,6 +5,7 @@ It also runs on MySQL and MariaDB, if DATABASE_URL names one.
 
 import argparse
 import sys
+from dataclasses import replace
 from statistics import median
 
 from django.db import connection
@@ -55,19 +56,19 @@ def compare_backlogs(options):
 def compare_releases(options):
     from . import backlog_probes as probes
 
+    rounds = options.rounds * 10  # The differences are small.
     with today_and(RELEASES[UNINDEXED]) as (today, before):
 
         def measure(title, path, case):
             for each in (before, today):
                 each.call(worker.warm_up, path, case)
-            return compare(
-                title, (before, today), options.rounds, lambda each: each.call(worker.seconds, path, case).clock
-            )
+            single = replace(case, requests=1)
+            return compare(title, (before, today), rounds, lambda each: each.call(worker.seconds, path, single).clock)
 
-        yield measure("ATOMIC, cold", "/atomic/", COLD)
         yield measure("ATOMIC, warm", "/atomic/", WARM)
+        yield compare("an operation", (before, today), rounds, lambda each: each.call(probes.time_payment))
         yield measure("LEASED, warm", "/leased/", WARM)
-        yield compare("an operation", (before, today), options.rounds * 10, lambda each: each.call(probes.time_payment))
+        yield measure("ATOMIC, cold", "/atomic/", COLD)
 
 
 def report(options):
