@@ -31,7 +31,7 @@ from tests.support.card_payments import CardPayer, let_time_pass
 from tests.support.keys import Keys, new_claim
 from tests.support.outside import held, lapse, takes_no_keys
 from tests.support.servers import url_of_tests
-from tests.support.waiting import eventually, sessions
+from tests.support.waiting import eventually
 from tests.support.workshops import run_once
 
 
@@ -371,15 +371,21 @@ class TestForever:
         assert payer.pay().status_code == 201
 
     @pytest.mark.full
-    @pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL shows what an idle session has done")
+    @pytest.mark.skipif(connection.vendor != "postgresql", reason="it finds the session in pg_stat_activity")
     def test_it_outlives_a_database_that_goes_away(self, sweeper, stale):
-        process = sweeper()
-        eventually(lambda: sessions("idempotency_record_v2"), "it sweeps")
-        with connection.cursor() as cursor:
-            cursor.execute(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = ANY(%s)",
-                [sessions("idempotency_record_v2")],
-            )
+        name = f"sweeper-{os.getpid()}"
+        process = sweeper(PGAPPNAME=name)
+
+        def cut_off():
+            with connection.cursor() as cursor:
+                cursor.execute(
+                    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = %s", [name]
+                )
+                return cursor.fetchall()
+
+        stale()
+        assert any(document.get("outcome") == "finished" for document in iter(process.next, None))
+        eventually(cut_off, "it loses its connection")
         stale()
         documents = iter(process.next, None)
         assert any(document.get("outcome") == "finished" for document in documents)
