@@ -49,6 +49,10 @@ class PreviewReport(reports.DatabaseReport):
     stale: int = 0
 
 
+class _Default(int):
+    """A number that the user has not chosen."""
+
+
 class _Stop:
     """Whether a signal has asked for the end. A plain flag, because an Event can deadlock in a signal handler."""
 
@@ -65,6 +69,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=reports.positive(int),
+        default=_Default(sweeping.DEFAULT_LIMIT),
         metavar="N",
         help="claims on each database (default: 1000 for each thread)",
     )
@@ -89,7 +94,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a claim needs review."""
-    if options["limit"] is None:
+    if isinstance(options["limit"], _Default):
         options = {**options, "limit": sweeping.DEFAULT_LIMIT * options["concurrency"]}
     if options["dry_run"]:
         _preview(output, options)

@@ -27,8 +27,7 @@ from ..internals.django import db
 from ..monitoring import history
 from ..outbox.sending import send_due
 from ..signals import report
-from ..storage import backlog
-from ..storage.ages import claims_in_flight
+from ..storage import backlog, store_for
 from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..storage.errors import error_class
 from ..storage.transaction_state import not_left_open, time_limit
@@ -91,7 +90,7 @@ def prepare(alias: str) -> None:
     load_operations()
     refuse_outer_block(connections[alias])
     drop_if_read_only(connections[alias])
-    repeat_if_broken(connections[alias], partial(_require_unlocked, alias))
+    repeat_if_broken(connections[alias], partial(_require_writable, alias))
     _record_history(alias)
     backlog.add_atomic_claims(alias)
     # Reported even if nothing is stale: ``status`` has to know that a sweeper runs.
@@ -227,10 +226,10 @@ def reset_connections() -> None:
             drop_if_broken(connection)
 
 
-def _require_unlocked(alias: str) -> None:
-    """Leave everything to the next sweep while the table is locked. Sweeps that waited would take all workers."""
+def _require_writable(alias: str) -> None:
+    """Fail on a replica, even if nothing is stale, and on a locked table: sweeps that waited would take all workers."""
     with time_limit(alias):
-        claims_in_flight(alias).filter(pk=uuid4()).exists()
+        store_for(alias).hand_over(uuid4(), uuid4(), uuid4())  # a write that matches no claim
 
 
 def _record_history(alias: str) -> None:
