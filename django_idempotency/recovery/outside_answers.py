@@ -22,7 +22,7 @@ from ..internals.asgiref import shield_coroutines
 from ..storage import Store, store_for
 from ..storage.backlog import find_by_open_call
 from ..storage.transaction_state import find_last_commit
-from .sweeping import sweep_claim
+from .settling import sweep_claim
 
 logger = logging.getLogger("django_idempotency")
 

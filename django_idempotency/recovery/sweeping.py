@@ -34,7 +34,7 @@ from ..storage.transaction_state import not_left_open, time_limit
 from . import pauses
 from .choosing import SystemReply, SystemState, choose_system
 from .loading import load_operations
-from .settling import SweepOutcome, SweptClaim, sweep_claim, sweep_next
+from .settling import SweepOutcome, SweptClaim, sweep_next
 
 logger = logging.getLogger("django_idempotency")
 
@@ -48,7 +48,6 @@ __all__ = [
     "load_operations",
     "prepare",
     "sweep",
-    "sweep_claim",
 ]
 
 START_NO_MORE_AFTER = 60.0
