@@ -12,4 +12,3 @@ from . import operations  # noqa: F401
 
 _options = json.loads(os.environ["OUTAGE_SCHEDULE"])
 app.conf.beat_schedule = beat_schedule(sweep_every=timedelta(seconds=_options.pop("every")), **_options)
-app.conf.task_routes = {"shop.tasks.send_receipt": {"queue": "receipts"}}
