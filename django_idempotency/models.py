@@ -8,8 +8,27 @@ from django.db import models
 from django.db.models import Q
 from django.utils.translation import gettext_lazy as _, pgettext_lazy
 
+from .core.causes import Reason, read_reason, write_reason
 from .core.request_outcomes import ENDPOINT_LENGTH
 from .core.states import State
+
+
+class _ReasonField(models.TextField):  # type: ignore[type-arg]
+    """Keeps the cause in front of a reason, and out of the text that programs and people read."""
+
+    def from_db_value(self, value: str | None, expression: Any, connection: Any) -> Reason | None:
+        return read_reason(value)
+
+    def get_prep_value(self, value: Any) -> Any:
+        return write_reason(super().get_prep_value(value))
+
+    def value_to_string(self, obj: models.Model) -> str:
+        return write_reason(self.value_from_object(obj))
+
+    def deconstruct(self) -> Any:
+        """To migrations, it is the text column that it has always been."""
+        name, _path, arguments, options = super().deconstruct()
+        return name, "django.db.models.TextField", arguments, options
 
 
 class IdempotencyKey(models.Model):
@@ -44,7 +63,7 @@ class IdempotencyKey(models.Model):
     steps = models.JSONField(pgettext_lazy("idempotency", "steps"), null=True)
     """The result of each phase and call. ``None`` before the first one."""
     recovery_point = models.CharField(_("recovery point"), max_length=255, null=True)
-    held_reason = models.TextField(_("held because"), null=True)
+    held_reason = _ReasonField(_("held because"), null=True)
     held_at = models.DateTimeField(_("held since"), null=True)
     sweeps = models.SmallIntegerField(pgettext_lazy("idempotency", "sweeps"), default=0)
     sweep_after = models.DateTimeField(_("sweep after"), null=True)

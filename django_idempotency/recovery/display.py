@@ -14,6 +14,7 @@ from django.utils.formats import date_format
 from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
+from ..core.causes import Cause
 from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.scope import endpoint_of
 from ..core.states import State
@@ -32,6 +33,20 @@ ON_SCREEN: Mapping[str, Any] = {
     "mark resolved": gettext_lazy("Record the answer"),
 }
 """The words of the code, and those on screens for support staff and whoever is on call."""
+
+CAUSE_LABELS: Mapping[Cause, Any] = {
+    Cause.RUNNING: ON_SCREEN["in flight"],
+    Cause.WORKER_GONE: ON_SCREEN["stale"],
+    Cause.NO_ANSWER: gettext_lazy("no answer"),
+    Cause.NOT_EXECUTED: gettext_lazy("system unavailable"),
+    Cause.NOT_KNOWN_YET: gettext_lazy("system cannot tell yet"),
+    Cause.CANNOT_RESEND: gettext_lazy("cannot be sent again"),
+    Cause.CODE_CHANGED: gettext_lazy("code has changed"),
+    Cause.CODE_ERROR: gettext_lazy("error in the code"),
+    Cause.DATABASE: gettext_lazy("database failure"),
+    Cause.SWEEPER_KILLED: gettext_lazy("sweeper killed"),
+    Cause.OTHER: gettext_lazy("other cause"),
+}
 
 
 def describe_steps(key: IdempotencyKey) -> Iterator[str]:

@@ -22,8 +22,7 @@ from ..core.keys import record_id
 from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, with_ages
-
-SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
+from ..storage.causes import SLOT_SCOPE
 
 _HANGS_AFTER = timedelta(minutes=2)
 """By then a task has begun its last claim. If that hangs, it must not keep the next sweep from the other systems."""
@@ -37,7 +36,7 @@ class Slot:
 
     @property
     def id(self) -> UUID:
-        return record_id(SCOPE, _name(self.number))
+        return record_id(SLOT_SCOPE, _name(self.number))
 
     def release(self) -> bool:
         """Free the slot. Return False if it no longer belongs to this token."""
@@ -77,7 +76,7 @@ def take_slot(alias: str, *numbers: int) -> Slot | None:
 def _claim(slot: Slot) -> bool:
     row = ClaimRow(
         id=slot.id,
-        scope=SCOPE,
+        scope=SLOT_SCOPE,
         key=_name(slot.number),
         fingerprint=bytes(32),
         fingerprint_scheme=SCHEME,

@@ -10,6 +10,7 @@ from uuid import UUID
 
 from django.conf import settings
 
+from ..core.causes import read_reason
 from ..core.errors import StoreUnavailable
 from ..core.fingerprint import KEYED_SCHEME
 from ..core.progress import Progress
@@ -302,7 +303,7 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: floa
         age=age,
         response=response,
         progress=progress,
-        held_reason=columns["held_reason"],
+        held_reason=read_reason(columns["held_reason"]),
         sweeps=columns["sweeps"],
         needs_review=columns["sweep_after"] is not None and columns["sweep_after"] >= first_never(),
     )

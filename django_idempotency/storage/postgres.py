@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 from django.db import OperationalError, connections, transaction
 from django.utils.dateparse import parse_datetime
 
+from ..core.causes import write_reason
 from ..core.errors import without_arguments
 from ..core.progress import Progress
 from ..core.states import (
@@ -287,7 +288,7 @@ class PostgresStore:
     def hold(
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False
     ) -> bool:
-        return self._changed(_HOLD, (reason, end_lease, sweep_after, NEVER, id, owner_token)) == 1
+        return self._changed(_HOLD, (write_reason(reason), end_lease, sweep_after, NEVER, id, owner_token)) == 1
 
     def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
         with connections[self.alias].cursor() as cursor:

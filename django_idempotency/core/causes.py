@@ -1,0 +1,100 @@
+"""Why a key is unfinished: a cause for programs, and a reason for people.
+
+The column ``held_reason`` has both, as in ``[no_answer:TimeoutError] the call 'charge' to 'bank' got no answer``.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum
+
+
+class Cause(str, Enum):
+    """The values are stored, and appear in metrics and flags, so they never change."""
+
+    RUNNING = "running"
+    """Nothing has failed, and the lease has not expired."""
+
+    WORKER_GONE = "worker_gone"
+    """The lease has expired, and no failure is recorded."""
+
+    NO_ANSWER = "no_answer"
+    """A call, or the question of its resolver, got no clear answer."""
+
+    NOT_EXECUTED = "not_executed"
+    """The other system could not be reached, or has turned the call away."""
+
+    NOT_KNOWN_YET = "not_known_yet"
+    """The resolver says that the other system cannot tell yet."""
+
+    CANNOT_RESEND = "cannot_resend"
+    """A call may have had its effect, and may be neither sent again nor reversed."""
+
+    CODE_CHANGED = "code_changed"
+    """The deployed code or settings do not fit the record."""
+
+    CODE_ERROR = "code_error"
+    """The code of the project has failed."""
+
+    DATABASE = "database"
+    """Our own database has failed, or has lost a commit."""
+
+    SWEEPER_KILLED = "sweeper_killed"
+    """A sweep of this key has not ended."""
+
+    OTHER = "other"
+    """Another release has stored a reason whose cause this one cannot tell."""
+
+
+WAITS_FOR_SYSTEM = frozenset({Cause.NO_ANSWER, Cause.NOT_EXECUTED, Cause.NOT_KNOWN_YET})
+"""The causes that pass when the other system is back."""
+
+NOT_HELD = frozenset({Cause.RUNNING, Cause.WORKER_GONE})
+"""The causes of keys without a reason. They are never stored."""
+
+
+class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
+    """The text of a reason, with the data that decisions rely on. It is a ``str``, as ``held_reason`` has always been.
+
+    :param detail: tells failures of one cause apart: the class of the error, or how many sweepers were killed.
+    """
+
+    cause: Cause
+    detail: str
+
+    def __new__(cls, text: str, cause: Cause = Cause.OTHER, detail: str = "") -> Reason:  # noqa: PYI034 - Python 3.10
+        reason = super().__new__(cls, text)
+        reason.cause = cause
+        reason.detail = re.sub(r"\W", "_", detail)
+        return reason
+
+
+_STORED = re.compile(r"\[(?P<cause>[a-z_]+):(?P<detail>\w*)\] (?P<text>.*)", re.DOTALL)
+
+
+def prefix_of(cause: Cause) -> str:
+    """Return what each stored reason of this cause begins with."""
+    return f"[{cause.value}:"
+
+
+def write_reason(reason: str) -> str:
+    """Return the value for the column."""
+    if not isinstance(reason, Reason):
+        return reason
+    return f"{prefix_of(reason.cause)}{reason.detail}] {reason}"
+
+
+def read_reason(stored: str | None) -> Reason | None:
+    """Return the reason in a value of the column."""
+    if stored is None or isinstance(stored, Reason):
+        return stored
+    parts = _STORED.fullmatch(stored)
+    if parts is None:
+        from ..compat.records.reasons import read_old_reason
+
+        return read_old_reason(stored)
+    try:
+        cause = Cause(parts["cause"])
+    except ValueError:
+        cause = Cause.OTHER
+    return Reason(parts["text"], cause, parts["detail"])

@@ -1,0 +1,57 @@
+"""Expressions to group and filter unfinished keys by their cause, and by the system that they wait for."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from django.db.models import Case, CharField, Func, Value, When
+
+from ..core.causes import NOT_HELD, Cause, prefix_of
+from .ages import claims_in_flight
+from .dialects import Now
+
+if TYPE_CHECKING:
+    from .ages import Keys
+
+SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
+"""The scope of the claims by which sweepers bound their own number."""
+
+
+def unfinished_keys(alias: str) -> Keys:
+    """Return the claims in flight that stand for work of the project."""
+    return claims_in_flight(alias).exclude(scope=SLOT_SCOPE)
+
+
+def cause_of_claim() -> Case:
+    """Return the value of the ``Cause`` of a claim in flight."""
+    from ..compat.records.reasons import match_old_reasons
+
+    stored = [cause for cause in Cause if cause not in NOT_HELD]
+    return Case(
+        When(held_reason__isnull=True, lease_expires_at__gt=Now(), then=Value(Cause.RUNNING.value)),
+        When(held_reason__isnull=True, then=Value(Cause.WORKER_GONE.value)),
+        *[When(held_reason__startswith=prefix_of(cause), then=Value(cause.value)) for cause in stored],
+        *match_old_reasons(),
+        default=Value(Cause.OTHER.value),
+    )
+
+
+def system_of_claim() -> Func:
+    """Return the name of the ``System`` of the last call without an answer, or an empty text."""
+    return _System("steps", output_field=CharField())
+
+
+_SYSTEM = {
+    "postgresql": "coalesce(jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system', '')",
+    # The virtual column of backlog_indexes.
+    "mysql": "CASE WHEN left(waits_for, 7) = 'system:' THEN substr(waits_for, 8) ELSE '' END",
+    "sqlite": """coalesce((
+        SELECT json_extract(step.value, '$.system') FROM json_each(%(expressions)s) AS step
+        WHERE NOT json_extract(step.value, '$.done') ORDER BY step.key DESC LIMIT 1
+    ), '')""",
+}
+
+
+class _System(Func):
+    def as_sql(self, compiler: Any, connection: Any, *arguments: Any, **context: Any) -> Any:
+        return super().as_sql(compiler, connection, template=_SYSTEM[connection.vendor])
