@@ -11,12 +11,13 @@ class IdempotencyConfig(AppConfig):
         import logging
         import os
 
-        from django.db.models.signals import post_migrate, pre_save
+        from django.db.models.signals import post_migrate, pre_migrate, pre_save
 
         # Importing the checks registers them, and importing what counts lets it listen.
         from . import checks, failpoints  # noqa: F401
         from .conf import current, problems
         from .internals.django.handlers import watch_handlers
+        from .management.migration_guard import refuse_to_drop_unfinished
         from .monitoring import counting  # noqa: F401
         from .outbox.early_tasks import watch_queues
         from .retention import coverage
@@ -25,6 +26,7 @@ class IdempotencyConfig(AppConfig):
         # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
         # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
         logging.getLogger("django_idempotency").disabled = False
+        pre_migrate.connect(refuse_to_drop_unfinished, sender=self)
         post_migrate.connect(layouts.adapt_after_migrate, sender=self)
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"

@@ -117,9 +117,11 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
         Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
     ),
+    "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
 }
 
 EXPECTED_IN = {
+    "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",

@@ -204,7 +204,8 @@ def test_after_a_restore_without_the_tables_it_applies_again(lab):
 
 
 @pytest.mark.full
-def test_it_reverses_on_sqlite_as_well(tmp_path, django_db_blocker):
+def test_it_reverses_on_sqlite_as_well(tmp_path, django_db_blocker, monkeypatch):
+    monkeypatch.setenv("IDEMPOTENCY_DROP_UNFINISHED", "1")
     with django_db_blocker.unblock():
         file = LaboratoryFile(str(tmp_path / "keys.sqlite3"))
         alias = file.session()
