@@ -100,14 +100,14 @@ IDEMPOTENCY = {
 }
 
 # Without a broker there are no workers: tasks run where they are called, and `manage.py idempotency sweep` does
-# by hand what is due otherwise.
-CELERY_BROKER_URL = env.str("CELERY_BROKER_URL", default="")
+# by hand what is due otherwise. Even then, Celery warns unless it has a URL with a host.
+CELERY_BROKER_URL = env.str("CELERY_BROKER_URL", default="") or "memory://localhost/"
 CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
 CELERY_BROKER_TRANSPORT_OPTIONS = {
     **({"confirm_publish": True} if CELERY_BROKER_URL.startswith("amqp") else {}),
     **env.json("CELERY_BROKER_TRANSPORT_OPTIONS", default={}),
 }
-CELERY_TASK_ALWAYS_EAGER = not CELERY_BROKER_URL
+CELERY_TASK_ALWAYS_EAGER = not env.str("CELERY_BROKER_URL", default="")
 CELERY_TASK_DEFAULT_QUEUE = env.str("CELERY_TASK_DEFAULT_QUEUE", default="celery")
 CELERY_TASK_IGNORE_RESULT = True
 CELERY_BEAT_SCHEDULE = beat_schedule(sweep_every=timedelta(seconds=env.float("IDEMPOTENCY_SWEEP_EVERY", default=60)))

@@ -24,6 +24,8 @@ from .story import Scene
 PATIENCE = 60.0
 """For what comes by itself, on a slow machine."""
 
+PAYMENTS_IN_OUTAGE = 12
+
 
 class CardScenes:
     """The scenes with a card, and the payments that they leave for the sweeper."""
@@ -42,6 +44,8 @@ class CardScenes:
         yield Scene("The bank does not answer", "not known yet", self.timed_out)
         yield Scene("A job, the sweeper, asks the bank about these two", "each charged once", self.swept)
         yield Scene("A worker is killed before it sends the receipt", "mailed once", self.receipt)
+        yield Scene(f"The bank is down for {PAYMENTS_IN_OUTAGE} payments", "all are waiting", self.outage)
+        yield Scene("The bank is back, and the backlog drains", "each charged once", self.drained)
 
     def paid(self) -> None:
         payment = self.payment(self.alice, 80_00)
@@ -93,10 +97,7 @@ class CardScenes:
 
     def swept(self) -> None:
         self.say("A claim is stale when its lease is over, and a while after that.")
-        deadline = time.monotonic() + PATIENCE
-        keys = {payment.key for _, payment in self.left}
-        while keys - {record.key for record in find_stale("default", limit=1000)} and time.monotonic() < deadline:
-            time.sleep(0.2)
+        self._wait_until_stale()
         self._sweep()
         self.say("Now the slow request comes to its end, too late to count.")
         self.processor.resume()
@@ -118,14 +119,53 @@ class CardScenes:
             time.sleep(0.2)
         self._sweep()  # Without a broker, the task runs in this process.
         self._sweep()
-        sent = [each for each in getattr(mail, "outbox", ()) if payment.body["reference"] in each.body]
+        sent = self._find_receipts(payment)
         for message in sent:
             self.say(f"to {message.to[0]}: {message.subject}")
         self.claim("two sweeps, one receipt", len(sent) == 1, len(sent))
 
-    def _sweep(self) -> None:
+    def outage(self) -> None:
+        self.processor.plan(Planned(Fault.DOWN, times=None), Planned(Fault.DOWN, operation="look_up", times=None))
+        self.left = [(self.bob, self.payment(self.bob, 5_00)) for _ in range(PAYMENTS_IN_OUTAGE)]
+        for customer, payment in self.left:
+            held = self.stage.post(self.stage.fragile, customer, payment)
+            self.claim("503, and the customer leaves", held.status == 503, held)
+        waiting = self._count_waiting()
+        self.claim("every payment is on record", waiting == PAYMENTS_IN_OUTAGE, waiting)
+
+    def drained(self) -> None:
+        self.processor.clear()
+        self._wait_until_stale()
+        backlog = [self._count_waiting()]
+        while backlog[-1] and len(backlog) <= PAYMENTS_IN_OUTAGE:
+            self._sweep("--limit=4")  # Small sweeps, to watch the backlog shrink.
+            backlog.append(self._count_waiting())
+        self.stage.show(f"payments waiting, sweep by sweep: {' -> '.join(map(str, backlog))}")
+        for customer, payment in self.left:
+            self._claim_status(payment, CardPayment.Status.AUTHORISED)
+            self._claim_processor(payment, charges=1)
+            customer.spent -= payment.body["amount"]
+            receipts = self._find_receipts(payment)
+            self.claim("a receipt tells the customer who left", len(receipts) == 1, len(receipts))
+        self.stage.claim_balance(self.bob)
+
+    def _count_waiting(self) -> int:
+        keys = [payment.key for _, payment in self.left]
+        return IdempotencyKey.objects.filter(key__in=keys, state="in_flight").count()
+
+    def _wait_until_stale(self) -> None:
+        deadline = time.monotonic() + PATIENCE
+        keys = {payment.key for _, payment in self.left}
+        while keys - {record.key for record in find_stale("default", limit=1000)} and time.monotonic() < deadline:
+            time.sleep(0.2)
+
+    @staticmethod
+    def _find_receipts(payment: Request) -> list[mail.EmailMessage]:
+        return [each for each in getattr(mail, "outbox", ()) if payment.body["reference"] in each.body]
+
+    def _sweep(self, *options: str) -> None:
         said = StringIO()
-        call_command("idempotency", "sweep", stdout=said)
+        call_command("idempotency", "sweep", *options, stdout=said)
         for line in said.getvalue().splitlines():
             self.say(line)
 

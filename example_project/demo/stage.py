@@ -50,6 +50,7 @@ class Stage:
 
     def __init__(self, story: Story, api: ApiServer, fragile: FragileApi, processor: ProcessorServer) -> None:
         self.say, self.claim = story.say, story.claim
+        self.show = story.show
         self.api, self.fragile = api, fragile
         self.alice, self.bob, self.carol = Customer("Alice"), Customer("Bob"), Customer("Carol")
         self.processor = processor.control

@@ -37,9 +37,12 @@ class Story:
     def title(self, text: str) -> None:
         print(f"\n{self._coloured(text, BOLD)}", flush=True)
 
+    def show(self, text: str) -> None:
+        print(f"      {text}", flush=True)
+
     def say(self, text: str) -> None:
         if self._verbose:
-            print(f"      {text}", flush=True)
+            self.show(text)
 
     def claim(self, text: str, seen: bool, found: object = "") -> None:
         """State something that should hold. Where it does not, ``found`` tells what there was instead."""

@@ -62,8 +62,7 @@ def _number(op: Op) -> UUID:
 def authorise(payment: str, card: str, timeout: float, key: str) -> dict[str, Any]:
     """Ask the processor for the money of a payment.
 
-    Only its own no is a decline. That it calls the request wrong is a fault of ours, which no customer can bring about:
-    like a silence it is held, until somebody has looked.
+    Only a refused card is a decline. An invalid request is our bug, so the payment is held.
     """
     asked = CardPayment.objects.get(pk=payment)
     try:
