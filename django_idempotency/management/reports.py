@@ -62,6 +62,11 @@ class Output:
         self._command, self._as_json, self._is_silent = command, options["json"], options["verbosity"] == 0
         self._due = time.monotonic() + _SECONDS_BETWEEN_LINES
 
+    @property
+    def is_on_terminal(self) -> bool:
+        """Whether a person reads the lines as they are printed."""
+        return self._command.stdout.isatty() and not self._as_json and not self._is_silent
+
     def print(self, lines: Iterable[str], document: Mapping[str, Any]) -> None:
         """Print the lines, or with ``--json`` the document. Somebody may watch, so nothing waits in a buffer."""
         text = json.dumps(document, cls=DjangoJSONEncoder) if self._as_json else "\n".join(lines)

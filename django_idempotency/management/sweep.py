@@ -1,8 +1,8 @@
 """Find out what became of stale claims: their worker was killed, or another system did not answer.
 
 The command releases the key if nothing can have happened, and finishes an operation that can go on. Everything else is
-postponed, or needs review (status 3). Then it sends the staged tasks that are left. Any number of sweeps may run at
-once.
+postponed, or needs review (status 3). Then it sends the staged tasks that are left, and says what remains. On a
+terminal, it shows its progress. Any number of sweeps may run at once.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import time
 from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any
 
@@ -22,13 +22,14 @@ from django.db import connections
 
 from ..conf import current
 from ..core.contexts import contextmanager
-from ..core.wording import number_of
+from ..core.wording import number_of, visible
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_threads import SweepThreads
 from ..recovery.settling import SweepOutcome, SweptClaim
 from ..storage.connecting import drop_if_broken
 from . import reports
+from .remaining import Remaining, count_remaining
 from .reports import Options, Output
 
 
@@ -38,10 +39,16 @@ class SweepReport(reports.DatabaseReport):
     tasks: Counter[str] = field(default_factory=Counter)
     is_cut_short: bool = False
     """Whether the sweep has reached one of its limits, so that more claims may be stale."""
+    remaining: Remaining | None = None
+
+    @property
+    def has_news(self) -> bool:
+        return bool(self.outcomes or self.tasks or self.error)
 
     def document(self) -> dict[str, Any]:
         counts = {outcome.value: self.outcomes[outcome] for outcome in SweepOutcome}
-        return {"database": self.database, **counts, **self.tasks, "error": self.error}
+        remaining = asdict(self.remaining) if self.remaining else None
+        return {"database": self.database, **counts, **self.tasks, "remaining": remaining, "error": self.error}
 
 
 @dataclass
@@ -100,10 +107,11 @@ def run(output: Output, options: Options) -> None:
         _preview(output, options)
         return
     with _stop_on_signal() as stop:
+        summarize = partial(_summarize, sweeps_again=options["forever"])
         found = _sweep(output, options, stop)
         while options["forever"]:
-            if any(report.outcomes or report.tasks or report.error for report in found):
-                output.print_reports(found, map(_summarize, found), dry_run=False)
+            if any(report.has_news for report in found):
+                output.print_reports(found, map(summarize, found), dry_run=False)
                 output.print_errors(found)
             if not any(report.is_cut_short for report in found):
                 stop.wait(options["interval"])
@@ -111,7 +119,7 @@ def run(output: Output, options: Options) -> None:
                 return
             found = _sweep(output, options, stop)
     counting.flush()  # ``status`` has to know of this sweep, and the process of a job may end without atexit.
-    output.print_reports(found, map(_summarize, found), dry_run=False)
+    output.print_reports(found, map(summarize, found), dry_run=False)
     reports.raise_errors(found)
     if number := sum(report.outcomes[SweepOutcome.NEEDS_REVIEW] for report in found):
         raise CommandError(f"Needs review: {number}. The admin shows why.", returncode=reports.NEEDS_ATTENTION)
@@ -143,17 +151,18 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
 
 
 def _sweep_database(output: Output, options: Options, stop: _Stop, report: SweepReport, seconds: float) -> None:
-    def print_claim(swept: SweptClaim) -> None:
-        report.outcomes[swept.outcome] += 1
-        reason = f": {swept.reason}" if swept.reason else ""
-        line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}{reason}"
-        facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
-        output.print([line], {"database": report.database, **facts})
-
     limit = options["limit"] - report.outcomes.total()
     if not limit:
         return
     sweeping.prepare(report.database)
+    expected = None
+    if output.is_on_terminal:
+        waiting = count_remaining(report.database)
+        # Paused keys count too, because their pauses end as soon as their system answers.
+        expected = report.outcomes.total() + waiting.due + waiting.paused
+        if waiting.due:
+            output.print([f"{report.database}: {number_of(waiting.due, 'key')} due, {waiting.paused:,} paused"], {})
+    print_claim = partial(_report_claim, output, report, expected)
     threads = SweepThreads(options["concurrency"], limit=limit, on_swept=print_claim, should_stop=lambda: stop.asked)
     sweep = sweeping.Sweep(report.database, seconds, options["concurrency"], threads.start_helper, lambda: stop.asked)
     threads.run(sweep)
@@ -161,6 +170,21 @@ def _sweep_database(output: Output, options: Options, stop: _Stop, report: Sweep
         sweep.send_last_tasks()
     report.tasks += sweep.tasks
     report.is_cut_short = sweep.is_out_of_time or report.outcomes.total() == options["limit"]
+    report.remaining = count_remaining(report.database)
+
+
+def _report_claim(output: Output, report: SweepReport, expected: int | None, swept: SweptClaim) -> None:
+    """Count a claim and print its line, with the progress if a number of claims is ``expected``."""
+    report.outcomes[swept.outcome] += 1
+    line = f"{_name(report.database, swept.id, swept.operation)}: {_in_words(swept.outcome)}"
+    if swept.reason:
+        line += f": {visible(swept.reason)}"
+    if expected is not None:
+        # On each line, because the log and the project's own output would break a bar that is redrawn.
+        done = report.outcomes.total()
+        line = f"[{done:,}/{max(done, expected):,}] {line}"
+    facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
+    output.print([line], {"database": report.database, **facts})
 
 
 def _preview(output: Output, options: Options) -> None:
@@ -216,12 +240,19 @@ def _stop_on_signal() -> Iterator[_Stop]:
         restore()
 
 
-def _summarize(report: SweepReport) -> str:
+def _summarize(report: SweepReport, *, sweeps_again: bool) -> str:
     facts = [f"{report.outcomes[each]} {_in_words(each)}" for each in SweepOutcome if report.outcomes[each]]
     facts += [f"{number_of(n, 'task')} {name.removeprefix('tasks_')}" for name, n in report.tasks.items()]
     if report.error:
         facts.append(f"failed: {report.error}")
-    return f"{report.database}: {', '.join(facts) or 'nothing is stale'}"
+    lines = []
+    if facts:
+        lines.append(", ".join(facts))
+    if report.remaining and not report.error:
+        lines.extend(report.remaining.describe(sweeps_again=sweeps_again))
+    if not lines:
+        lines.append("nothing is stale")
+    return "\n".join(f"{report.database}: {line}" for line in lines)
 
 
 def _name(alias: str, id: object, operation: str | None) -> str:

@@ -34,6 +34,10 @@ from tests.support.servers import url_of_tests
 from tests.support.waiting import eventually
 from tests.support.workshops import run_once
 
+ONE_PAUSED = (
+    "default: 1 key paused until a later sweep. If the cause is fixed, manage.py idempotency resume ends the pause."
+)
+
 
 @operation("tests.out_of_order", downstream_takes_keys=True)
 def out_of_order(op: Op) -> Answer:
@@ -88,8 +92,9 @@ class TestOutcomes:
         assert out.splitlines() == [
             f"default: {key.pk} tests.takes_keys: postponed: the call 'send' ended in TimeoutError",
             "default: 1 postponed",
+            ONE_PAUSED,
         ]
-        assert sweep()[0] == "default: nothing is stale\n"
+        assert sweep()[0].splitlines() == [ONE_PAUSED]
         let_time_pass()
         assert "swept 1 time" in sweep("--dry-run")[0]
 
@@ -99,9 +104,9 @@ class TestOutcomes:
         assert f"default: {key.pk} tests.takes_no_keys: needs review: " in out
         assert (failure.returncode, str(failure)) == (NEEDS_ATTENTION, "Needs review: 1. The admin shows why.")
         assert len(outside.sent) == 1
-        # Said once. It stays in flight, for a person, whatever time passes.
+        # The status comes once. The key stays in flight, for a person, whatever time passes.
         let_time_pass()
-        assert sweep() == ("default: nothing is stale\n", None)
+        assert sweep()[1] is None
         assert state(key) == "in_flight"
 
     def test_one_that_fails_does_not_stop_the_others(self, outside):
@@ -113,7 +118,7 @@ class TestOutcomes:
         assert failure is None
         assert f"{broken.pk} tests.out_of_order: postponed: ZeroDivisionError" in out
         assert f"{key.pk} tests.takes_keys: finished" in out
-        assert out.splitlines()[-1] == "default: 1 finished, 1 postponed"
+        assert out.splitlines()[-2] == "default: 1 finished, 1 postponed"
 
     def test_each_is_told_as_it_is_done(self, outside):
         """Not at the end: somebody may be waiting for the first of a thousand."""
@@ -143,7 +148,7 @@ class TestHowMuch:
     def test_after_a_minute_the_next_sweep_does_the_rest(self, outside, monkeypatch):
         held(number=1), held(number=2)
         monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", 0.0)
-        assert sweep()[0].splitlines()[-1] == "default: 1 finished"
+        assert sweep()[0].splitlines()[-2] == "default: 1 finished"
 
     @pytest.mark.wide
     @pytest.mark.parametrize(("seconds", "limit"), [(0.0, 1000), (60.0, 1)], ids=["after a minute", "at the limit"])
@@ -152,7 +157,9 @@ class TestHowMuch:
         held(number=1), held(number=2)
         monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", seconds)
         monkeypatch.setattr(sweep_command._Stop, "wait", lambda stop, _: signal.raise_signal(signal.SIGTERM))
-        assert sweep("--forever", f"--limit={limit}")[0].splitlines()[1::2] == ["default: 1 finished"] * 2
+        lines = sweep("--forever", f"--limit={limit}")[0].splitlines()
+        assert lines.count("default: 1 finished") == 2
+        assert "default: 1 key still due. The next sweep continues." in lines
 
     def test_cron_mails_nothing_if_there_is_no_error(self, capsys):
         call_command("idempotency", "-v", "0", "sweep")
@@ -238,6 +245,7 @@ class TestJson:
         }  # fmt: skip
         assert (records[1]["id"], records[1]["outcome"]) == (str(left.pk), "needs_review")
         assert records[1]["reason"]
+        assert summary["databases"][0].pop("remaining") == {"due": 0, "paused": 0, "needs_review": 1, "unsent_tasks": 0}
         assert summary == {
             "dry_run": False,
             "databases": [

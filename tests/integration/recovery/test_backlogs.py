@@ -231,7 +231,7 @@ class TestThreads:
         bank = stuck(workshop, 12, then=answer)
         call_command("idempotency", "sweep", "--concurrency=4", *arguments, stdout=(out := StringIO()))
         assert [each.connection for each in used - {connections[workshop.alias]}] == [None] * 3
-        assert out.getvalue().endswith(f": {bank.call_count} finished\n")
+        assert f": {bank.call_count} finished\n" in out.getvalue()
         return bank.call_count
 
     def test_threads_finish_each_claim_once_and_close_their_connections(self, workshop):
