@@ -1,14 +1,15 @@
 """The admin of the keys. It is read-only except for the decisions, and a million sealed records slow no page down.
 
-Claims in flight are a few rows in a partition of their own. Sealed records are many, so the list shows only the first,
-in the order of the primary key, and the search finds any of them by its id. No page counts all of them, or filters or
-sorts by a column without an index.
+Claims in flight have a partition of their own. Their list reads it three times: for the filters, the count and the
+rows. Sealed records are many more, so the list shows only the first, in the order of the primary key, and the search
+finds any of them by its id. No page counts all of those, or filters or sorts them by a column without an index.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import wraps
+from math import ceil
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
@@ -20,22 +21,25 @@ from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.utils.functional import cached_property
+from django.utils.html import format_html
 from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..checks.settings import hidden_databases
-from ..core.states import State
+from ..core.causes import Cause
 from ..models import IdempotencyKey
 from ..recovery import display
-from ..recovery.display import ON_SCREEN
-from ..storage.ages import claim_conditions, with_ages
+from ..storage.ages import with_ages
+from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.errors import error_class
 from ..storage.transaction_state import time_limit
-from .base import CLAIM_STATES, URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
+from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS
+from .filters import AT_MOST, FILTERS, DatabaseFilter, lists_sealed
 from .finding_pages import FindingPages
 from .key_pages import SingleKeyPages
 from .outbox_pages import OutboxPages
+from .resume_pages import ResumePages
 
 if TYPE_CHECKING:
     Keys = QuerySet[IdempotencyKey]
@@ -43,58 +47,38 @@ if TYPE_CHECKING:
 else:
     _Paginator = Paginator
 
-AT_MOST = 1000
-"""How many keys a list contains on all its pages. The database reads every row that a page skips."""
-
-
-class StateFilter(admin.SimpleListFilter):
-    title = pgettext_lazy("idempotency", "state")
-    parameter_name = "state"
-
-    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
-        return [
-            *CLAIM_STATES.items(),
-            (State.SEALED.value, _("%(answered)s: the first %(n)d") % {"answered": ON_SCREEN["sealed"], "n": AT_MOST}),
-        ]
-
-    def choices(self, changelist: ChangeList) -> Iterator[Any]:
-        everything, *others = super().choices(changelist)
-        yield {**everything, "display": _("not answered yet")}
-        yield from others
-
-    def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
-        if self.value() == State.SEALED.value:
-            return queryset.filter(state=State.SEALED.value)
-        if condition := claim_conditions().get(self.value() or ""):
-            return _in_flight(queryset).filter(condition)
-        return _in_flight(queryset)
-
-
-class DatabaseFilter(admin.SimpleListFilter):
-    title = pgettext_lazy("idempotency", "database")
-    parameter_name = "db"
-
-    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
-        aliases = databases_of(request)
-        return [(alias, alias) for alias in aliases] if len(aliases) > 1 else []
-
-    def choices(self, changelist: ChangeList) -> Iterator[Any]:
-        chosen = database_of(self.request)
-        for choice, (alias, _title) in zip(list(super().choices(changelist))[1:], self.lookup_choices, strict=True):
-            yield {**choice, "selected": alias == chosen}
-
-    def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
-        return queryset  # get_queryset() has chosen the database, for the pages of single keys too
-
 
 class KeyList(ChangeList):
+    @property
+    def is_filtered(self) -> bool:
+        """Whether an empty list may hide unfinished keys of its database."""
+        return any(self.params.get(each.parameter_name or "") for each in FILTERS if each is not DatabaseFilter)
+
     def get_ordering(self, request: HttpRequest, queryset: Any) -> list[Any]:
         """Ignore the columns that the query string names: most have no index."""
         return list(self.model_admin.get_ordering(request))
 
+    def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Any:
+        keys = super().get_queryset(request, exclude_parameters)
+        return keys.annotate(listed_system=system_of_claim(), listed_cause=cause_of_claim())
+
     def url_for_result(self, result: Any) -> str:
         admin: Any = self.model_admin
         return str(admin.address_of(result))
+
+
+class UnfinishedPaginator(_Paginator):
+    """Counts all keys, since "Select all" means all of them, but has pages only for the first."""
+
+    @cached_property
+    def count(self) -> int:
+        keys: Any = self.object_list
+        with time_limit(keys.db):
+            return int(keys.values("pk").count())
+
+    @cached_property
+    def num_pages(self) -> int:
+        return max(1, ceil(min(self.count, AT_MOST) / self.per_page))
 
 
 class LimitedPaginator(_Paginator):
@@ -106,17 +90,16 @@ class LimitedPaginator(_Paginator):
 
 
 @admin.register(IdempotencyKey)
-class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, SingleKeyPages):
-    list_display = ("state_now", "age", "request", "caller", "attempts")
+class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages, SingleKeyPages):
+    list_display = ("state_now", "age", "request", "caller", "operation", "system_now", "cause_now", "attempts")
     list_display_links = ("request",)
-    list_filter = (StateFilter, DatabaseFilter)
+    list_filter = FILTERS
     list_per_page = 100
     list_max_show_all = 0
     sortable_by = ()
     show_full_result_count = False
     show_facets = admin.ShowFacets.NEVER
     paginator = LimitedPaginator
-    actions = None
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
         return [*super().check(**kwargs), *hidden_databases()]
@@ -125,12 +108,15 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, SingleKeyPa
         guard = self.admin_site.admin_view
         # No ATOMIC_REQUESTS: a sweep asks other systems, and the decision must commit before the page reports it.
         decide = guard(self.decide)
+        resume = guard(self.resume)
         for alias in connections:
+            transaction.non_atomic_requests(using=alias)(resume)
             transaction.non_atomic_requests(using=alias)(decide)
         urls = [
             path("dashboard/", guard(self.dashboard), name=f"{URL_PREFIX}_dashboard"),
             path("store/", guard(self.store), name=f"{URL_PREFIX}_store"),
             path("outbox/", guard(self.outbox), name=f"{URL_PREFIX}_outbox"),
+            path("resume/", resume, name=f"{URL_PREFIX}_resume"),
             path("find/", guard(self.find), name=f"{URL_PREFIX}_find"),
             *(
                 path(f"<path:object_id>/{each.slug}/", decide, {"decision": each}, name=f"{URL_PREFIX}_{each.slug}")
@@ -176,13 +162,24 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, SingleKeyPa
         return False
 
     def lookup_allowed(self, lookup: str, value: Any, request: HttpRequest | None = None) -> bool:
-        return lookup in ("state", "db")
+        return any(lookup == each.parameter_name for each in FILTERS)
 
     def get_queryset(self, request: HttpRequest) -> Keys:
         return with_ages(super().get_queryset(request).using(database_of(request)))
 
+    def get_list_display(self, request: HttpRequest) -> Any:
+        columns = super().get_list_display(request)
+        if lists_sealed(request):
+            return [name for name in columns if name not in ("system_now", "cause_now")]
+        return columns
+
+    def get_paginator(self, request: HttpRequest, queryset: Any, per_page: int, *args: Any, **kwargs: Any) -> Any:
+        if lists_sealed(request):
+            return super().get_paginator(request, queryset, per_page, *args, **kwargs)
+        return UnfinishedPaginator(queryset, per_page, *args, **kwargs)
+
     def get_ordering(self, request: HttpRequest) -> tuple[str, ...]:
-        return ("pk",) if request.GET.get("state") == State.SEALED.value else ("lease_expires_at", "pk")
+        return ("pk",) if lists_sealed(request) else ("lease_expires_at", "pk")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[ChangeList]:
         return KeyList
@@ -203,6 +200,11 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, SingleKeyPa
     def caller(self, key: IdempotencyKey) -> str:
         return display.describe_caller(key)
 
+    @admin.display(description=pgettext_lazy("idempotency", "system"))
+    def system_now(self, key: Any) -> str | None:
+        return key.listed_system or None
 
-def _in_flight(keys: Keys) -> Keys:
-    return keys.filter(state=State.IN_FLIGHT.value)
+    @admin.display(description=pgettext_lazy("idempotency", "cause"))
+    def cause_now(self, key: Any) -> str:
+        label = display.CAUSE_LABELS[Cause(key.listed_cause)]
+        return format_html('<span title="{}">{}</span>', key.held_reason or "", label)

@@ -8,7 +8,7 @@ from uuid import UUID
 
 from django.db.models import Case, DurationField, Expression, ExpressionWrapper, F, Q, QuerySet, Value, When
 from django.db.models.functions import Coalesce, Greatest
-from django.db.models.lookups import Exact, LessThanOrEqual
+from django.db.models.lookups import Exact, GreaterThan, LessThanOrEqual
 
 from ..conf import current
 from ..core.states import State
@@ -69,6 +69,16 @@ def needs_review() -> Q:
     return Q(sweep_after__gte=first_never())
 
 
+def is_paused() -> Q:
+    """Return the condition of claims that are postponed or need review."""
+    return Q(sweep_after__gt=Now())
+
+
+def is_left_to_owner() -> Any:
+    """Return whether the lease of a claim, and ``stale_after``, still keep sweepers away."""
+    return GreaterThan(_end_of_owners_time(), Now())
+
+
 def stale_for() -> Any:
     """Return how long a claim has been stale; less than zero if it is not."""
     return span(Now(), _due())
@@ -76,8 +86,12 @@ def stale_for() -> Any:
 
 def _due() -> Any:
     """Return when a claim becomes stale."""
-    stale = Later(F("lease_expires_at"), Coalesce(F("stale_after"), Value(current().STALE_AFTER.total_seconds())))
+    stale = _end_of_owners_time()
     return Greatest(stale, Coalesce(F("sweep_after"), stale))
+
+
+def _end_of_owners_time() -> Later:
+    return Later(F("lease_expires_at"), Coalesce(F("stale_after"), Value(current().STALE_AFTER.total_seconds())))
 
 
 def span(later: Any, earlier: Any) -> Expression:

@@ -8,7 +8,7 @@ A system is a text: "system:bank" if the open call has a ``System``, or else "op
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -19,7 +19,7 @@ from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.states import IdempotencyMode, Record
 from . import store_for
-from .ages import claims_by_id, claims_in_flight, is_stale, needs_review
+from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
 from .backlog_indexes import CALL_INDEX, DUE_INDEX, IN_BACKLOG, POSTGRESQL_VALUES
 from .base import NEVER, skip_unreadable
 from .dialects import Now
@@ -112,9 +112,28 @@ def end_pauses_of(alias: str, ids: Collection[UUID]) -> int:
             locked = claims.select_for_update(skip_locked=True).values_list("id", flat=True)
             return claims_by_id(alias, list(locked)).update(sweep_after=Now())
     except OperationalError as error:
-        if sqlstate(error) not in {"40001", "40P01"}:  # a changed row, or a write on another node of Galera
+        if not is_write_conflict(error):
             raise
         return 0
+
+
+def resume_claims(alias: str, owners: Mapping[UUID, UUID]) -> list[UUID]:
+    """End the pause or the review of these claims, in the caller's transaction. Return the ids of those changed.
+
+    A claim stays as it is if another transaction is changing it. So does one that has been taken over since it was
+    selected: it may wait for another reason now.
+
+    :param owners: the owner token with which each id was selected.
+    """
+    locked = claims_by_id(alias, list(owners)).filter(is_paused()).select_for_update(skip_locked=True)
+    unchanged = [pk for pk, token in locked.values_list("id", "owner_token") if token == owners[pk]]
+    claims_by_id(alias, unchanged).update(sweep_after=Now())
+    return unchanged
+
+
+def is_write_conflict(error: OperationalError) -> bool:
+    """Return whether a transaction has failed for a changed row, or for a write on another node of Galera."""
+    return sqlstate(error) in {"40001", "40P01"}
 
 
 def add_atomic_claims(alias: str) -> None:

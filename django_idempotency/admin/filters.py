@@ -1,0 +1,152 @@
+"""The filters of the list of keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from django.contrib import admin
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.contrib.admin.views.main import ChangeList
+from django.http import HttpRequest
+from django.utils.translation import gettext as _, pgettext_lazy
+
+from ..core.causes import Cause
+from ..core.states import State
+from ..recovery.display import CAUSE_LABELS, ON_SCREEN, format_duration
+from ..recovery.resuming import select_keys
+from ..storage.ages import claim_conditions
+from ..storage.causes import system_of_claim, unfinished_keys
+from ..storage.transaction_state import time_limit
+from .base import CLAIM_STATES, database_of, databases_of
+
+if TYPE_CHECKING:
+    from ..storage.ages import Keys
+
+AT_MOST = 1000
+"""How many keys a list contains on all its pages. The database reads every row that a page skips."""
+
+_AGES = {"10m": timedelta(minutes=10), "1h": timedelta(hours=1), "6h": timedelta(hours=6), "1d": timedelta(days=1)}
+
+
+class StateFilter(admin.SimpleListFilter):
+    title = pgettext_lazy("idempotency", "state")
+    parameter_name = "state"
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        return [
+            *CLAIM_STATES.items(),
+            (State.SEALED.value, _("%(answered)s: the first %(n)d") % {"answered": ON_SCREEN["sealed"], "n": AT_MOST}),
+        ]
+
+    def choices(self, changelist: ChangeList) -> Iterator[Any]:
+        everything, *others = super().choices(changelist)
+        yield {**everything, "display": _("not answered yet")}
+        yield from others
+
+    def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
+        if self.value() == State.SEALED.value:
+            return queryset.filter(state=State.SEALED.value)
+        if condition := claim_conditions().get(self.value() or ""):
+            return _keep_unfinished(queryset).filter(condition)
+        return _keep_unfinished(queryset)
+
+
+class DatabaseFilter(admin.SimpleListFilter):
+    title = pgettext_lazy("idempotency", "database")
+    parameter_name = "db"
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        aliases = databases_of(request)
+        return [(alias, alias) for alias in aliases] if len(aliases) > 1 else []
+
+    def choices(self, changelist: ChangeList) -> Iterator[Any]:
+        chosen = database_of(self.request)
+        for choice, (alias, _title) in zip(list(super().choices(changelist))[1:], self.lookup_choices, strict=True):
+            yield {**choice, "selected": alias == chosen}
+
+    def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
+        return queryset  # get_queryset() has chosen the database, for the pages of single keys too
+
+
+class UnfinishedFilter(admin.SimpleListFilter):
+    """Selects unfinished keys as ``manage.py idempotency resume`` does."""
+
+    parameter_name: str
+
+    def has_output(self) -> bool:
+        return super().has_output() and not lists_sealed(self.request)
+
+    def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
+        value = self.value()
+        if not value:
+            return queryset
+        if value not in dict(self.lookup_choices) or "\0" in value:
+            raise IncorrectLookupParameters
+        return select_keys(queryset, **{self.parameter_name: self.convert(value)})
+
+    def convert(self, value: str) -> Any:
+        return value
+
+
+class NameFilter(UnfinishedFilter):
+    """Offers the names that unfinished keys have, also if the code no longer declares them."""
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        if lists_sealed(request):
+            return []
+        names = {row[self.parameter_name] for row in _find_names(request, model_admin)}
+        # Django ignores a filter without choices. "Select all" would then resume keys that were not asked for.
+        names.add(self.value())
+        return [(name, name) for name in sorted(filter(None, names))]
+
+
+class OperationFilter(NameFilter):
+    title = pgettext_lazy("idempotency", "operation")
+    parameter_name = "operation"
+
+
+class SystemFilter(NameFilter):
+    title = pgettext_lazy("idempotency", "system")
+    parameter_name = "system"
+
+
+class CauseFilter(UnfinishedFilter):
+    title = pgettext_lazy("idempotency", "cause")
+    parameter_name = "cause"
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        return [(cause.value, CAUSE_LABELS[cause]) for cause in Cause]
+
+
+class AgeFilter(UnfinishedFilter):
+    title = pgettext_lazy("idempotency", "age")
+    parameter_name = "older_than"
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        return [(text, _("older than %s") % format_duration(age)) for text, age in _AGES.items()]
+
+    def convert(self, value: str) -> timedelta:
+        return _AGES[value]
+
+
+FILTERS = (StateFilter, OperationFilter, SystemFilter, CauseFilter, AgeFilter, DatabaseFilter)
+
+
+def lists_sealed(request: HttpRequest) -> bool:
+    return request.GET.get("state") == State.SEALED.value
+
+
+def _keep_unfinished(keys: Keys) -> Keys:
+    return keys & unfinished_keys(keys.db)
+
+
+def _find_names(request: Any, model_admin: Any) -> list[dict[str, Any]]:
+    """Return the pairs of operation and system. This reads all unfinished keys, once for each request."""
+    if not hasattr(request, "idempotency_filter_names"):
+        keys = _keep_unfinished(model_admin.get_queryset(request))
+        pairs = keys.order_by().values("operation", system=system_of_claim()).distinct()
+        with time_limit(keys.db):
+            request.idempotency_filter_names = list(pairs)
+    return list(request.idempotency_filter_names)

@@ -1,0 +1,144 @@
+"""The action that resumes many keys, and the page on which a person confirms it."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from django import forms
+from django.contrib import admin, messages
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.core.exceptions import BadRequest, PermissionDenied, ValidationError
+from django.db import Error as DatabaseFailure
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.urls import reverse
+from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
+
+from ..core.causes import Cause
+from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
+from ..recovery.display import CAUSE_LABELS
+from ..recovery.resuming import count_resumable, resume_keys
+from .base import URL_PREFIX, KeyPages
+from .decision_forms import SweepNow
+from .filters import lists_sealed
+
+if TYPE_CHECKING:
+    from ..storage.ages import Keys
+
+MOST_SECONDS = 15.0
+"""Then the page stops, and offers to go on. By default, gunicorn kills a worker after 30 seconds."""
+
+
+class ResumeForm(forms.Form):
+    reason = forms.CharField(
+        label=pgettext_lazy("idempotency", "Reason"),
+        max_length=1000,
+        widget=forms.Textarea(attrs={"rows": 3, "class": "vLargeTextField"}),
+        help_text=gettext_lazy("The history of each key shows it to others."),
+    )
+
+
+class ResumePages(KeyPages):
+    actions = ("resume_selected",)
+
+    def has_resume_permission(self, request: HttpRequest) -> bool:
+        """Whoever may have one key checked again may have many checked."""
+        return self.has_view_permission(request) and request.user.has_perm(f"django_idempotency.{SweepNow.codename}")
+
+    def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
+        """Leave out the actions of the whole site. An export, for example, would show the bodies of answers."""
+        if lists_sealed(request):
+            return {}
+        location = {} if action_location is None else {"action_location": action_location}  # from Django 6.1 on
+        actions = super().get_actions(request, **location)
+        for name, _action in self.admin_site.actions:
+            actions.pop(name, None)
+        return actions
+
+    @admin.action(description=gettext_lazy("Resume selected keys"), permissions=["resume"])
+    def resume_selected(self, request: HttpRequest, keys: Keys) -> HttpResponse:
+        return self._ask_to_resume(request, keys, ResumeForm())
+
+    def resume(self, request: HttpRequest) -> HttpResponse:
+        """Carry out the confirmed action. The query string has the filters of the list."""
+        if not self.has_resume_permission(request):
+            raise PermissionDenied
+        back = HttpResponseRedirect(self._keep_filters(request, "changelist"))
+        if request.method != "POST" or lists_sealed(request):
+            return back
+        keys = self._find_selected(request)
+        form = ResumeForm(request.POST)
+        if not form.is_valid():
+            return self._ask_to_resume(request, keys, form)
+        has_ended = self._resume_for_a_while(request, keys, form.cleaned_data["reason"])
+        if has_ended:
+            return back
+        return self._ask_to_resume(request, keys, form)
+
+    def _find_selected(self, request: HttpRequest) -> Keys:
+        try:
+            keys: Keys = self.get_changelist_instance(request).queryset
+            if _selects_all(request):
+                return keys
+            return keys.filter(pk__in=request.POST.getlist(SELECTED_ROWS))
+        except (IncorrectLookupParameters, ValidationError) as error:
+            raise BadRequest("The selection is not valid. Open the list of keys again.") from error
+
+    def _resume_for_a_while(self, request: HttpRequest, keys: Keys, reason: str) -> bool:
+        """Tell the person how many keys were resumed. Return False if it had to stop early."""
+        deadline = time.monotonic() + MOST_SECONDS
+        resumed = 0
+        warning = ""
+        try:
+            for number in resume_keys(keys, reason, request.user):
+                resumed += number
+                if time.monotonic() >= deadline:
+                    warning = _("There are too many keys for one request. Confirm again to resume the others.")
+                    break
+        except DatabaseFailure as error:
+            warning = _("The database failed (%s). Confirm again to resume the others.") % type(error).__name__
+        text = ngettext(
+            "Resumed %d key. The sweeper does the rest.", "Resumed %d keys. The sweeper does the rest.", resumed
+        )
+        self.message_user(request, text % resumed, messages.SUCCESS if resumed else messages.WARNING)
+        if warning:
+            self.message_user(request, warning, messages.WARNING)
+        return not warning
+
+    def _ask_to_resume(self, request: HttpRequest, keys: Keys, form: ResumeForm) -> HttpResponse:
+        groups = count_resumable(keys)
+        list_url = self._keep_filters(request, "changelist")
+        if not groups:
+            text = _("Nothing to resume: none of these keys is postponed or needs a decision.")
+            self.message_user(request, text, messages.WARNING)
+            return HttpResponseRedirect(list_url)
+        total = sum(group.count for group in groups)
+        context = {
+            "title": ngettext("Resume %d key", "Resume %d keys", total) % total,
+            "groups": [(group, CAUSE_LABELS[Cause(group.cause)]) for group in groups],
+            "needs_review": any(group.needs_review for group in groups),
+            "due_later": sum(group.due_later for group in groups),
+            "selection": _repeat_selection(request),
+            "form": form,
+            "resume_url": self._keep_filters(request, "resume"),
+            "list_url": list_url,
+        }
+        return self.render(request, "resume.html", context)
+
+    def _keep_filters(self, request: HttpRequest, page: str) -> str:
+        """Return the address of a page with the filters of this request."""
+        filters = request.GET.copy()
+        filters.pop("p", None)  # The list may get shorter.
+        url = reverse(f"admin:{URL_PREFIX}_{page}", current_app=self.admin_site.name)
+        return f"{url}?{filters.urlencode()}".removesuffix("?")
+
+
+def _selects_all(request: HttpRequest) -> bool:
+    return bool(forms.BooleanField(required=False).clean(request.POST.get(SELECT_ALL)))
+
+
+def _repeat_selection(request: HttpRequest) -> list[tuple[str, str]]:
+    """Return the names and values of the hidden fields."""
+    if _selects_all(request):
+        return [(SELECT_ALL, "1")]
+    return [(SELECTED_ROWS, pk) for pk in request.POST.getlist(SELECTED_ROWS)]

@@ -1,0 +1,131 @@
+"""Hand many claims back to the sweeper: those that are postponed, and those that need review.
+
+Nothing runs here, and no lease changes. Whoever takes a claim over decides as always whether its call may be sent.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from django.apps import apps
+from django.db import OperationalError, connections, transaction
+from django.db.models import Count, F, Q
+from django.db.models.lookups import Exact, GreaterThanOrEqual
+
+from ..core.wording import visible
+from ..models import IdempotencyKey
+from ..storage import backlog
+from ..storage.ages import is_left_to_owner, is_paused, needs_review, span
+from ..storage.causes import cause_of_claim, system_of_claim
+from ..storage.dialects import Now
+from ..storage.transaction_state import mark_beginning, require_commit, time_limit
+
+if TYPE_CHECKING:
+    from ..storage.ages import Keys
+
+logger = logging.getLogger("django_idempotency")
+
+CHUNK = 500
+"""How many claims one transaction locks. A retry of one of them waits until it ends."""
+
+
+@dataclass(frozen=True)
+class Group:
+    """Claims that can be resumed, with the same operation, system and cause."""
+
+    operation: str | None
+    system: str
+    cause: str
+    count: int
+    needs_review: int
+    due_later: int
+    """How many of them must still wait for their lease and ``stale_after``."""
+
+
+def select_keys(
+    keys: Keys,
+    *,
+    operation: str | None = None,
+    system: str | None = None,
+    cause: str | None = None,
+    older_than: timedelta | None = None,
+) -> Keys:
+    """Return the unfinished keys that meet all given conditions."""
+    if operation is not None:
+        keys = keys.filter(operation=operation)
+    if system is not None:
+        keys = keys.filter(Exact(system_of_claim(), system))
+    if cause is not None:
+        keys = keys.filter(Exact(cause_of_claim(), cause))
+    if older_than is not None:
+        keys = keys.filter(GreaterThanOrEqual(span(Now(), F("claimed_at")), older_than))
+    return keys
+
+
+def count_resumable(keys: Keys) -> list[Group]:
+    """Return what :func:`resume_keys` would resume, the largest group first."""
+    groups = keys.filter(is_paused()).values_list("operation", system_of_claim(), cause_of_claim())
+    rows = groups.annotate(
+        total=Count("pk"),
+        in_review=Count("pk", filter=needs_review()),
+        due_later=Count("pk", filter=Q(is_left_to_owner())),
+    )
+    with time_limit(keys.db):
+        return [Group(*row) for row in rows.order_by("-total", "operation").iterator()]
+
+
+def resume_keys(keys: Keys, reason: str, user: Any = None) -> Iterator[int]:
+    """Resume these keys, the oldest first. Commit each chunk, and yield how many keys it has resumed.
+
+    :param user: the account that the admin's history names. Without one, only the log has the reason.
+    """
+    alias = keys.db
+    paused = keys.filter(is_paused()).order_by("claimed_at").values_list("id", "owner_token")
+    with time_limit(alias):
+        selected = list(paused.iterator())  # One scan. No index finds the next chunk by its cause.
+    remaining = iter(selected)
+    while chunk := dict(islice(remaining, CHUNK)):
+        resumed = _resume_chunk(alias, chunk, reason, user)
+        _log(resumed, reason, user)
+        yield len(resumed)
+
+
+def _resume_chunk(alias: str, owners: dict[UUID, UUID], reason: str, user: Any) -> list[UUID]:
+    try:
+        with transaction.atomic(using=alias, durable=True):
+            mark_beginning(connections[alias])
+            resumed = backlog.resume_claims(alias, owners)
+            if user is not None:
+                _write_history(resumed, reason, user)
+            require_commit(connections[alias])
+    except OperationalError as error:
+        if not backlog.is_write_conflict(error):
+            raise
+        return []
+    return resumed
+
+
+def _write_history(ids: list[UUID], reason: str, user: Any) -> None:
+    from django.contrib.admin.models import CHANGE, LogEntry
+
+    content_types: Any = apps.get_model("contenttypes", "ContentType").objects
+    shared = {
+        "user_id": user.pk,
+        "content_type_id": content_types.get_for_model(IdempotencyKey).pk,
+        "action_flag": CHANGE,
+        "change_message": f"Resumed. {reason}",
+    }
+    LogEntry.objects.bulk_create(LogEntry(object_id=pk, object_repr=pk, **shared) for pk in map(str, ids))
+
+
+def _log(ids: list[UUID], reason: str, user: Any) -> None:
+    who = "command" if user is None else f"user {user.pk}"
+    why = visible(reason)
+    for pk in ids:
+        logger.warning("%s is resumed by %s: %s", pk, who, why)
