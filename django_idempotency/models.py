@@ -16,7 +16,7 @@ from .core.states import State
 class _ReasonField(models.TextField):  # type: ignore[type-arg]
     """Keeps the cause in front of a reason, and out of the text that programs and people read."""
 
-    def from_db_value(self, value: str | None, expression: Any, connection: Any) -> Reason | None:
+    def from_db_value(self, value: str | None, _expression: Any, _connection: Any) -> Reason | None:
         return read_reason(value)
 
     def get_prep_value(self, value: Any) -> Any:

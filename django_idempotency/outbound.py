@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable, Collection
 from typing import Any
 
+from .claims.hold_reasons import TurnedAway
+from .core.causes import Cause
 from .core.errors import LoggableError
 from .operations import Declined, NotExecuted
 
@@ -16,6 +18,8 @@ _NO_RESPONSE = {"status_code": None, "body": None}
 
 class UnclearResponse(LoggableError, RuntimeError):
     """The response does not show whether the request has had its effect."""
+
+    hold_cause = Cause.NO_ANSWER
 
 
 def send_request(
@@ -48,12 +52,16 @@ def send_request(
     if 200 <= status < 300 and not is_declined:
         return response
     if was_repeated:
-        raise UnclearResponse(f"The status {status} answers only the last of the client's retries. Turn them off.")
+        raise UnclearResponse(
+            f"the HTTP client has retried by itself, and the status {status} answers only its last attempt; "
+            "turn its retries off"
+        )
     if is_declined:
         raise Declined(_build_result(response))
     if status in not_executed:
-        raise NotExecuted(_build_result(response), retry_after=response.headers.get("Retry-After"))
-    raise UnclearResponse(f"The status {status} is not a success, and neither declined nor not_executed names it.")
+        why = TurnedAway(f"turned away with the HTTP status {status}")
+        raise NotExecuted(_build_result(response), retry_after=response.headers.get("Retry-After")) from why
+    raise UnclearResponse(f"the HTTP status {status} does not show whether the request was executed")
 
 
 def _choose_sender(client: Any) -> Callable[[Any, str, str, dict[str, Any]], tuple[Any, bool]]:

@@ -75,10 +75,10 @@ class DecisionPages(KeyPages):
         except Refused as refused:
             level, text = messages.ERROR, explain_refusal(refused.reason)
         except IdempotencyError as error:
-            level, text = messages.ERROR, _("Nothing was done: %s") % describe(error)
+            level, text = messages.ERROR, _("Nothing was done: %s") % f"{error.title} ({describe(error)})"
         except DatabaseFailure as error:
             # The COMMIT may have succeeded, if only its answer was lost.
-            unknown = _("It is not known whether that was done: %s. Look again.")
+            unknown = _("It is not known whether that was done: the database failed with %s. Look again.")
             level, text = messages.ERROR, unknown % type(error).__name__
         self.message_user(request, text, level)
 

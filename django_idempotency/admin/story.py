@@ -165,17 +165,18 @@ def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
         text = _("Done here: %s") if step.get("done", True) else _("Done here, and lost by the database: %s")
         return None, text % name
     if step.get("declined"):
-        text = _("Called another system (%s): declined")
+        text = _("Called %(system)s (%(step)s): declined")
     elif was_never_executed(step):
-        text = _("Called another system (%s): not executed yet")
+        text = _("Called %(system)s (%(step)s): not executed yet")
     elif has_answered(step):
-        text = _("Called another system (%s): answered")
+        text = _("Called %(system)s (%(step)s): answered")
     else:
-        text = _("Called another system (%s): no answer")
+        text = _("Called %(system)s (%(step)s): no answer")
     started_at, sends = step.get("started_at"), step.get("sends") or 1
     if sends > 1:
         name = ngettext("%(name)s, sent %(n)d time", "%(name)s, sent %(n)d times", sends) % {"name": name, "n": sends}
-    return started_at and datetime.fromtimestamp(started_at, tz=timezones.utc), text % name
+    names = {"system": step.get("system") or _("another system"), "step": name}
+    return started_at and datetime.fromtimestamp(started_at, tz=timezones.utc), text % names
 
 
 def describe_status(status: int) -> str:

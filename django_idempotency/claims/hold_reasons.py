@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
-from django.core.exceptions import ImproperlyConfigured
+from dataclasses import dataclass
 
-from ..core.errors import LoggableError, OutcomeUnknown, StoreUnavailable
+from django.core.exceptions import ImproperlyConfigured
+from django.db import InterfaceError, OperationalError
+
+from ..core.causes import Cause, Reason
+from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, StoreUnavailable
+from ..core.progress import Progress, Step
 from ..core.wording import visible
 from ..storage.errors import error_class
 
@@ -16,33 +21,71 @@ class MisusedOperation(LoggableError, ImproperlyConfigured):
 class UnansweredCall(LoggableError):
     """A call that did not return an answer."""
 
-    def __init__(self, step: str, error: Exception) -> None:
-        super().__init__(f"the call {step!r} ended in {describe(error)}")
+    hold_cause = Cause.NO_ANSWER
+    names_step = True
+
+    def __init__(self, call: Step, error: Exception) -> None:
+        what = "got no clear answer:" if isinstance(_unwrap(error), LoggableError) else "ended in"
+        super().__init__(f"{name_step(call)} {what} {describe(error)}")
         self.__cause__ = error
 
 
 class UnexecutedCall(LoggableError):
     """A call that the other system has never executed. The next attempt is due after ``backoff`` seconds."""
 
-    def __init__(self, step: str, error: Exception, backoff: float) -> None:
-        super().__init__(f"the call {step!r} was not executed, and will be tried again")
+    hold_cause = Cause.NOT_EXECUTED
+    names_step = True
+
+    def __init__(self, call: Step, error: Exception, backoff: float) -> None:
+        why = f" ({describe(error)})" if error.__cause__ else ""
+        super().__init__(f"{name_step(call)} was not executed{why}, and will be tried again")
         self.__cause__, self.backoff = error, backoff
+
+
+class TurnedAway(LoggableError):
+    """The cause of a ``NotExecuted``, whose own result may not be shown."""
+
+    hold_cause = Cause.NOT_EXECUTED
 
 
 class NotKnownYet(LoggableError):
     """The other system cannot tell yet what became of a call. It is asked again until its retention ends."""
 
+    hold_cause = Cause.NOT_KNOWN_YET
+    names_step = True
+
+
+class UndecidableCall(NeedsReview):
+    """A call may have had its effect, and only a person can still find that out."""
+
+    hold_cause = Cause.CANNOT_RESEND
+    names_step = True
+
 
 class UnconfirmedCommit(LoggableError):
     """A COMMIT that may or may not have succeeded."""
+
+    hold_cause = Cause.DATABASE
+    names_step = True
 
     def __init__(self, what: str) -> None:
         super().__init__(f"it is unknown whether the COMMIT of {what} succeeded")
 
 
 class LostConnection(LoggableError):
+    hold_cause = Cause.DATABASE
+
     def __init__(self) -> None:
         super().__init__("the connection to the database was lost between two steps")
+
+
+class LostPhases(NeedsReview):
+    hold_cause = Cause.DATABASE
+    names_step = True
+
+
+class KilledSweepers(NeedsReview):
+    hold_cause = Cause.SWEEPER_KILLED
 
 
 class UnfinishedOperation(LoggableError):
@@ -50,11 +93,67 @@ class UnfinishedOperation(LoggableError):
         super().__init__("the operation has begun and was not finished")
 
 
+@dataclass(frozen=True)
+class Origin:
+    """Where an error was raised. The record does not show a phase that was rolled back, or a resolver.
+
+    :param error_type: not the error itself, whose traceback would keep unfinished generators alive.
+    :param cause: for an error that does not tell its own.
+    """
+
+    place: str
+    error_type: type[BaseException]
+    cause: Cause = Cause.CODE_ERROR
+
+
+def build_reason(error: BaseException, progress: Progress | None, origin: Origin | None = None) -> Reason:
+    """Return what is recorded with a held key: the step, its system, and what happened there."""
+    if origin is None or origin.error_type is not type(error):  # The operation may have caught that one.
+        origin = Origin(locate(progress), type(error))
+    error = _unwrap(error)
+    name = error_class(error)
+    if isinstance(error, LoggableError):
+        text = describe(error)
+        if progress is not None and not error.names_step:
+            text = f"{origin.place}: {text}"
+        return Reason(text, error.hold_cause, name)
+    if isinstance(error, LeaseLost):
+        return Reason(f"another attempt took the key over {origin.place}", Cause.OTHER, name)
+    if isinstance(error, OperationalError | InterfaceError | StoreUnavailable):
+        return Reason(f"the database failed with {name} {origin.place}", Cause.DATABASE, name)
+    if not isinstance(error, Exception):
+        return Reason(f"the worker was stopped by {name} {origin.place}", Cause.WORKER_GONE, name)
+    return Reason(f"{name} was raised {origin.place}", origin.cause, name)
+
+
+def locate(progress: Progress | None) -> str:
+    """Return how far an operation has come, such as ``after the phase 'reserve'``."""
+    if progress is None or not progress.steps:
+        return "before the first step"
+    if call := progress.awaited_call:
+        return f"at {name_step(call)}"
+    return f"after {name_step(progress.steps[-1])}"
+
+
+def name_step(step: Step) -> str:
+    """Return ``the call 'charge' to 'bank'``."""
+    name = f"the {step.kind.value} {step.name!r}"
+    return f"{name} to {step.system!r}" if step.system else name
+
+
 def describe(error: BaseException) -> str:
-    """Return the reason that is recorded with a held key: a message of this package, or only the class of the error."""
-    if isinstance(error, OutcomeUnknown | StoreUnavailable) and isinstance(error.__cause__, LoggableError):
-        error = error.__cause__
+    """Return a message of this package, or only the class of another error, whose text may be anybody's data."""
+    error = _unwrap(error)
     if not isinstance(error, LoggableError):
         return error_class(error)
     # The message may quote another system, with characters that the database refuses.
     return visible(str(error))
+
+
+def _unwrap(error: BaseException) -> BaseException:
+    """Return the error that says what has happened, if this one only passes it on."""
+    if isinstance(error.__cause__, TurnedAway):
+        return error.__cause__
+    if isinstance(error, OutcomeUnknown | StoreUnavailable) and isinstance(error.__cause__, LoggableError):
+        return error.__cause__
+    return error

@@ -14,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
 
 from ..awaiting import awaited
+from ..core.causes import Reason
 from ..core.contexts import contextmanager
 from ..core.errors import (
     IdempotencyError,
@@ -49,11 +50,13 @@ from .hold_reasons import (
     LostConnection,
     MisusedOperation,
     NotKnownYet,
+    Origin,
     UnansweredCall,
     UnconfirmedCommit,
     UnexecutedCall,
     UnfinishedOperation,
-    describe,
+    build_reason,
+    name_step,
 )
 from .leased import CommittedClaim
 from .on_commit import isolate_hooks, run_dropped_hooks
@@ -77,6 +80,9 @@ class PhasedClaim(CommittedClaim):
 
     doubt: LoggableError | None = None
     """Why the outcome of the last call is unknown, if it is."""
+
+    origin: Origin | None = None
+    """Where the last error was raised, until the next step begins."""
 
     _unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
@@ -202,6 +208,7 @@ class PhasedClaim(CommittedClaim):
                 f"Autocommit was switched off on {connection.alias!r}: {what} would end without a COMMIT, and its "
                 "answer would be lost. Leave it on in an operation."
             )
+        self.origin = None
         hooks: list[Any] = []
         driver, has_closed_it = connection.connection, False
         nesting = db.read_nesting(connection)
@@ -232,6 +239,7 @@ class PhasedClaim(CommittedClaim):
                 raise
             block.commit()
         except BaseException as error:
+            self.origin = Origin(f"in {what}", type(error))
             # A worker timeout struck after the block was entered, and left it open.
             if db.count_blocks(connection) > len(nesting.blocks):
                 db.rewind(connection, nesting)
@@ -261,7 +269,7 @@ class PhasedClaim(CommittedClaim):
 
     def announce_call(self, call: Step, before: Progress) -> None:
         """Record that ``call`` is about to be sent. If this raises an error, it must not be sent."""
-        self.doubt = None
+        self.doubt = self.origin = None
         self.record(before.with_step(call))
         if self._has_lost_connection:
             # The call will not be sent. Remove it, or a later attempt would assume that it may have been.
@@ -273,7 +281,7 @@ class PhasedClaim(CommittedClaim):
             try:
                 self.record(before)
             finally:  # The operation may catch the error, and must not go on without its call.
-                self._unconfirmed = UnconfirmedCommit(f"the call {call.name!r} on a standby")
+                self._unconfirmed = UnconfirmedCommit(f"{name_step(call)} on a standby")
             raise
 
     def record_call(self, call: Step, before: Progress) -> Step:
@@ -433,7 +441,7 @@ class PhasedClaim(CommittedClaim):
         if isinstance(self.doubt, UnexecutedCall) and not needs_review:
             self.back_off(self.doubt)
             return self.doubt.backoff
-        reason = describe(self.doubt or error or UnfinishedOperation())
+        reason: str = self.explain(self.doubt or error or UnfinishedOperation())
         if not self._has_run:  # A sweeper asks for a review only if it finds its own reason again.
             reason = record.held_reason or reason
         is_expected = isinstance(error, NotKnownYet) or (isinstance(error, IdempotencyError) and error.retry_after)
@@ -444,10 +452,14 @@ class PhasedClaim(CommittedClaim):
         )
         return (0.0 if end_lease else record.lease_left or 0.0) + self._time_for_sweeper(record)
 
+    def explain(self, error: BaseException) -> Reason:
+        """Return the reason to hold this key with."""
+        return build_reason(error, self.progress, self.origin)
+
     def back_off(self, reason: UnexecutedCall) -> None:
         """Hold the key until the next attempt at a call is due. Nothing is under way, so a sweeper need not wait."""
         self.end_lease_in(reason.backoff)
-        self.hold(describe(reason))
+        self.hold(self.explain(reason))
 
     def end_lease_in(self, seconds: float) -> None:
         """Keep retries and sweepers away for so long. Then the claim is stale at once, unless a call may arrive yet."""
@@ -463,7 +475,10 @@ class PhasedClaim(CommittedClaim):
         limit = self.find_elapsed_silence_limit()
         if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None
-        return NeedsReview(f"a phase may go only {limit.seconds:g} s without a statement; raise {limit.option}")
+        return NeedsReview(
+            f"the database keeps ending the next phase, which may go only {limit.seconds:g} s without a statement; "
+            f"raise {limit.option}"
+        )
 
     def _time_for_sweeper(self, record: Record) -> float:
         """Return the seconds that the client should leave to a sweeper after the lease."""

@@ -1,6 +1,6 @@
 """Why a key is unfinished: a cause for programs, and a reason for people.
 
-The column ``held_reason`` has both, as in ``[no_answer:TimeoutError] the call 'charge' to 'bank' got no answer``.
+The column ``held_reason`` has both, as in ``[no_answer:TimeoutError] the call 'charge' ended in TimeoutError``.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ class Cause(str, Enum):
     """Nothing has failed, and the lease has not expired."""
 
     WORKER_GONE = "worker_gone"
-    """The lease has expired, and no failure is recorded."""
+    """The worker was stopped, or its lease has expired without a recorded failure."""
 
     NO_ANSWER = "no_answer"
     """A call, or the question of its resolver, got no clear answer."""
@@ -49,9 +49,6 @@ class Cause(str, Enum):
 WAITS_FOR_SYSTEM = frozenset({Cause.NO_ANSWER, Cause.NOT_EXECUTED, Cause.NOT_KNOWN_YET})
 """The causes that pass when the other system is back."""
 
-NOT_HELD = frozenset({Cause.RUNNING, Cause.WORKER_GONE})
-"""The causes of keys without a reason. They are never stored."""
-
 
 class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
     """The text of a reason, with the data that decisions rely on. It is a ``str``, as ``held_reason`` has always been.
@@ -61,12 +58,21 @@ class Reason(str):  # noqa: SLOT000 - a str cannot have slots with values
 
     cause: Cause
     detail: str
+    stored: str
+    """The value of the column."""
 
     def __new__(cls, text: str, cause: Cause = Cause.OTHER, detail: str = "") -> Reason:  # noqa: PYI034 - Python 3.10
         reason = super().__new__(cls, text)
         reason.cause = cause
         reason.detail = re.sub(r"\W", "_", detail)
+        reason.stored = f"{prefix_of(cause)}{reason.detail}] {text}"
         return reason
+
+    def repeats(self, earlier: Reason | None) -> bool:
+        """Return whether this is the same failure again. Reasons of earlier releases have no detail to compare."""
+        if earlier is None or earlier.cause is not self.cause:
+            return False
+        return earlier.detail in ("", self.detail)
 
 
 _STORED = re.compile(r"\[(?P<cause>[a-z_]+):(?P<detail>\w*)\] (?P<text>.*)", re.DOTALL)
@@ -79,15 +85,19 @@ def prefix_of(cause: Cause) -> str:
 
 def write_reason(reason: str) -> str:
     """Return the value for the column."""
-    if not isinstance(reason, Reason):
-        return reason
-    return f"{prefix_of(reason.cause)}{reason.detail}] {reason}"
+    return reason.stored if isinstance(reason, Reason) else reason
 
 
 def read_reason(stored: str | None) -> Reason | None:
     """Return the reason in a value of the column."""
     if stored is None or isinstance(stored, Reason):
         return stored
+    reason = _parse(stored)
+    reason.stored = stored  # What another release has written is written back as it was.
+    return reason
+
+
+def _parse(stored: str) -> Reason:
     parts = _STORED.fullmatch(stored)
     if parts is None:
         from ..compat.records.reasons import read_old_reason

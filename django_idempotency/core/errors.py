@@ -10,6 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
 from uuid import UUID
 
+from .causes import Cause
+
 
 class IdempotencyError(Exception):
     """The base class of all refusals, such as of a key that is in use."""
@@ -38,6 +40,12 @@ class IdempotencyError(Exception):
 
 class LoggableError(Exception):
     """An error whose message may be stored and logged. Messages of other errors may quote somebody's data."""
+
+    hold_cause = Cause.CODE_ERROR
+    """What is recorded if a key is held because of this error."""
+
+    names_step = False
+    """Whether the message names the step and its system. Otherwise the reason of a held key adds them."""
 
 
 class NeedsReview(LoggableError):

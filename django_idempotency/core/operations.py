@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
+from .causes import Cause
 from .errors import LoggableError
 from .policy import IdempotencyPolicy
 from .progress import Progress, Step
@@ -66,6 +67,8 @@ Resolver = Callable[[RecordWithCall], Resolution | Awaitable[Resolution]]
 
 class UnknownCode(LoggableError):
     """A record needs code that this process does not have. A deployment may be under way, so it is tried again."""
+
+    hold_cause = Cause.CODE_CHANGED
 
 
 @dataclass(frozen=True)

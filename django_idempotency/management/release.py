@@ -29,7 +29,8 @@ from .show import ShowReport
 logger = logging.getLogger("django_idempotency")
 
 _IF_BEGUN = (
-    "Show prints the steps. If it happened, record the answer in the admin; a sweep may do so by itself. If it did not "
+    "manage.py idempotency show prints the steps. "
+    "If it happened, record the answer in the admin; a sweep may do so by itself. If it did not "
     "happen and no longer can, release the key with --whatever-happened --reason TEXT."
 )
 

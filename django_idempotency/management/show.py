@@ -25,11 +25,13 @@ from ..core.wording import visible
 from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
 from ..recovery import display, finding
+from ..storage.ages import claims_by_id
+from ..storage.causes import cause_of_claim
 from ..storage.contents import read_response
 from . import reports
 from .reports import Options, Output
 
-_STEP = ("name", "kind", "done", "declined", "key", "started_at", "sends", "compensating")
+_STEP = ("name", "kind", "done", "declined", "key", "started_at", "sends", "compensating", "system")
 """The fields of a step that are printed. Its result may be anybody's data."""
 
 
@@ -75,6 +77,7 @@ def run(output: Output, options: Options) -> None:
             alias, keys, callers, options["scope"], deadline=time.monotonic() + options["time_limit"]
         )
         report.records = search.find(partial(output.track, alias))
+        _add_causes(alias, report.records)
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if options["body"]:
@@ -92,6 +95,13 @@ def run(output: Output, options: Options) -> None:
     reports.raise_errors(found)
     if not any(report.records for report in found):
         raise CommandError("There is no such record.", returncode=reports.NEEDS_ATTENTION)
+
+
+def _add_causes(alias: str, records: list[Any]) -> None:
+    unfinished = [record.pk for record in records if record.state == State.IN_FLIGHT.value]
+    causes = dict(claims_by_id(alias, unfinished).values_list("pk", cause_of_claim()))
+    for record in records:
+        record.cause = causes.get(record.pk)
 
 
 def _find_callers(customer: str) -> list[str]:
@@ -114,6 +124,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "lease_left": _seconds(record.lease_left),
         "kept_for": _seconds(record.kept_for),
         **{name: getattr(record, name) for name in ("operation", "recovery_point", "held_reason", "sweeps")},
+        "cause": record.cause,
         "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
         "response_status": record.response_status,
         "response_size": record.response_size,
@@ -161,6 +172,7 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
     for step in display.describe_steps(record):
         yield "step", step
     if record.held_reason is not None:
+        yield "cause", record.cause
         yield "held because", record.held_reason
         yield "held since", display.format_time(record.held_at)
     yield "sweeps", record.sweeps

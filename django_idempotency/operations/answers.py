@@ -8,7 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from ..claims.hold_reasons import name_step
 from ..claims.packing import note_operation
+from ..core.causes import Cause
 from ..core.documents import NotStorable
 from ..core.errors import LoggableError, NeedsReview, without_arguments
 from ..core.operations import CallOptions, Definition
@@ -128,16 +130,22 @@ class CallInTransaction(LoggableError, RuntimeError):
 class MayNotSendAgain(NeedsReview, RuntimeError):
     """A call may have taken effect, and sending it again could lead to a second effect."""
 
+    hold_cause = Cause.CANNOT_RESEND
+
 
 def refuse_resend(call: Step, options: CallOptions) -> MayNotSendAgain:
-    return MayNotSendAgain(
-        f"the call {call.name!r} may not be sent again: the other system takes no keys, or may have forgotten this "
+    refusal = MayNotSendAgain(
+        f"{name_step(call)} may not be sent again: the other system takes no keys, or may have forgotten this "
         f"one (downstream_retention={options.retention})"
     )
+    refusal.names_step = True
+    return refusal
 
 
 class OperationChanged(NeedsReview, RuntimeError):
     """The record of an operation does not fit the code that is deployed now. The key is held and needs review."""
+
+    hold_cause = Cause.CODE_CHANGED
 
 
 class ResultNotStorable(NeedsReview, NotStorable):

@@ -48,7 +48,7 @@ def attempt_call(
         if call.done:  # by an answer from outside
             return call
         backoff = find_backoff(options, call, now=now, at_least=error.retry_after)
-        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call.name, error, backoff))
+        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call, error, backoff))
     except MayNotSendAgain as error:
         claim.note_doubt(error)
         raise
@@ -61,7 +61,7 @@ def _leave_in_doubt(claim: PhasedClaim, call: Step, error: Exception) -> Step:
     """:raises OutcomeUnknown: unless an answer has come from outside meanwhile."""
     if answered := claim.accept_outside_answer(call):
         return answered
-    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call.name, error))
+    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call, error))
 
 
 def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: Step) -> Step:

@@ -10,10 +10,10 @@ from typing import cast
 from django.db import connections
 
 from ..awaiting import awaited
-from ..claims.hold_reasons import MisusedOperation, NotKnownYet, describe
+from ..claims.hold_reasons import MisusedOperation, NotKnownYet, Origin, UndecidableCall, build_reason, name_step
 from ..claims.phased import PhasedClaim
+from ..core.causes import Cause
 from ..core.documents import NotStorable
-from ..core.errors import NeedsReview
 from ..core.open_calls import NextStep, decide_next_step
 from ..core.operations import Definition, DidNotHappen, Happened, RecordWithCall, Resolution, Resolver, Unknown
 from ..core.progress import Step
@@ -39,25 +39,34 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
         return False
     options = definition.options_of(call)
     if definition.needs_person(options):
-        raise NeedsReview(f"the call {call.name!r} was sent to a system that takes no keys and cannot be asked")
+        raise UndecidableCall(f"{name_step(call)} got no answer, and the system takes no keys and cannot be asked")
     found = _look_up(definition, replace(record, progress=progress), call)
     # The connection may have broken meanwhile. A request cannot go on with a new one, which lacks its tenant.
     now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
     is_early = is_retry and now - (call.started_at or 0.0) < definition.stale_after.total_seconds()
     if isinstance(found, Happened) and found.declined and is_early and options.takes_keys:
-        found = NotKnownYet("the call may still arrive")  # A resolver may count on stale_after having passed.
+        # A resolver may count on stale_after having passed.
+        found = NotKnownYet(f"{name_step(call)} may still arrive")
     if isinstance(found, Happened):
         claim.record_call(_with_answer(call, found), progress)
         return False
 
     next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=found is not None)
     if next_step is NextStep.WAIT and found is not None:
+        claim.origin = _blame_resolver(call, found)
         raise found
     if next_step is NextStep.REVIEW:
-        raise (refuse_resend(call, options) if found is None else NeedsReview(describe(found))) from found
+        if found is None:
+            raise refuse_resend(call, options)
+        reason = build_reason(found, progress, _blame_resolver(call, found))
+        raise UndecidableCall(f"{reason}; the call may not be sent again") from found
     if not isinstance(found, NotKnownYet | None):
         logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=found)
     return next_step is NextStep.REVERSE
+
+
+def _blame_resolver(call: Step, error: Exception) -> Origin:
+    return Origin(f"in the resolver that asks about {name_step(call)}", type(error), Cause.NO_ANSWER)
 
 
 def _look_up(definition: Definition, record: Record, call: Step) -> Happened | Exception | None:
@@ -73,7 +82,7 @@ def _look_up(definition: Definition, record: Record, call: Step) -> Happened | E
         return error
     hit_failpoint("after_looked_up", call.name)
     if isinstance(resolution, Unknown):
-        return NotKnownYet(resolution.reason)
+        return NotKnownYet(f"{name_step(call)} has no result yet: {resolution.reason}")
     return None if isinstance(resolution, DidNotHappen) else resolution
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import Any
 
-from ..claims.hold_reasons import MisusedOperation
+from ..claims.hold_reasons import LostPhases, MisusedOperation
 from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import find_misfit
@@ -88,7 +88,7 @@ def _lost_phases_refused(claim: PhasedClaim) -> Iterator[None]:
 
     def refuse() -> None:
         if claim.progress is not None and (lost := claim.progress.lost_phases):
-            raise NeedsReview(f"the database has lost phases, perhaps in a failover: {', '.join(lost)}")
+            raise LostPhases(f"the database has lost phases, perhaps in a failover: {', '.join(lost)}")
 
     refuse()
     try:

@@ -15,10 +15,10 @@ from functools import partial
 from inspect import iscoroutine
 from typing import Any
 
-from ..claims.hold_reasons import MisusedOperation
+from ..claims.hold_reasons import MisusedOperation, UndecidableCall, name_step
 from ..claims.phased import PhasedClaim
 from ..core.derivation import derive_key
-from ..core.errors import LoggableError, NeedsReview, OutcomeUnknown
+from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import is_header_name, may_be_replayed
 from ..core.open_calls import may_send_again, overdue
@@ -210,7 +210,8 @@ class Op:
         if started is None:
             return self._new_step(name, StepKind.CALL, key=self.derived_key(name), system=system)
         if started.system not in (None, system):
-            raise self._insist_on(OperationChanged(f"The call {name!r} was sent to the system {started.system!r}."))
+            change = f"The call {name!r} was sent to the system {started.system!r}, and the code now names another."
+            raise self._insist_on(OperationChanged(change))
         # A reversal begins with its first step, even if that call was sent before.
         return replace(started, compensating=started.compensating or self._compensating)
 
@@ -252,7 +253,8 @@ class Op:
         self._begun.add(name)
         step = self._progress.step(name)
         if step is not None and step.kind is not kind:
-            raise self._insist_on(OperationChanged(f"The step {name!r} was recorded as a {step.kind.value}."))
+            change = f"The step {name!r} was recorded as a {step.kind.value}, and the code now makes it a {kind.value}."
+            raise self._insist_on(OperationChanged(change))
         if step is None or not step.done:
             self._check_order(f"the step {name!r}", again=step)
         return step
@@ -285,9 +287,13 @@ class Op:
         if missed := [step.name for step in others if step.name not in self._begun]:
             if old_paths := [patch for patch, applies in self._patches.items() if not applies]:
                 # Later code may have dropped the ``if``, and then records no patch.
-                raise self._insist_on(UnknownCode(f"the record does not fit the old path of {', '.join(old_paths)}"))
-            where = f"by {self._progress.operation} before {what}"
-            raise self._insist_on(OperationChanged(f"Recorded, and not reached any more {where}: {', '.join(missed)}."))
+                misfit = f"the record does not fit the old path of {', '.join(old_paths)}, where op.patched() is False"
+                raise self._insist_on(UnknownCode(misfit))
+            change = OperationChanged(
+                f"the code of {self._progress.operation!r} has changed: it reaches {what} without "
+                f"{', '.join(map(repr, missed))}, which this key has recorded. Was a step renamed, moved or removed?"
+            )
+            raise self._insist_on(change)
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
 
@@ -297,8 +303,8 @@ class Op:
         for call in self._progress.steps:
             options = self._definition.options_of(call)
             if call.kind is StepKind.CALL and not call.declined and overdue(options, call, now=now):
-                refusal = NeedsReview(
-                    f"the call {call.name!r} is too old to be reversed: the other system may have forgotten it "
+                refusal = UndecidableCall(
+                    f"{name_step(call)} is too old to be reversed: the other system may have forgotten it "
                     f"(downstream_retention={options.retention})"
                 )
                 raise self._insist_on(refusal)

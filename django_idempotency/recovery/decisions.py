@@ -16,6 +16,7 @@ from uuid import uuid4
 from django.db import connections, transaction
 
 from ..conf import current
+from ..core.causes import Cause, Reason
 from ..core.contexts import contextmanager
 from ..core.documents import as_document
 from ..core.operations import Happened
@@ -152,7 +153,8 @@ def _take_answer_back(store: Store, before: Record, answered: Record, swept: Swe
     now = store.find(before.id)
     if now is None or before.progress is None or now.progress != answered.progress:
         return swept
-    reason = f"the operation failed with the result that was entered ({swept.reason}); correct it and enter it again"
+    text = f"the operation failed with the result that was entered ({swept.reason}); correct it and enter it again"
+    reason = Reason(text, Cause.CODE_ERROR)
     with transaction.atomic(using=store.alias):
         store.advance(before.id, before.owner_token, before.progress, lease=0.0, stale_after=0.0, durable=False)
         store.hold(before.id, before.owner_token, reason, sweep_after=None)

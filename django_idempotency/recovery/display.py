@@ -67,6 +67,8 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
         else:
             outcome = pgettext("idempotency", "answered") if has_answered(step) else _("no answer")
         parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]
+        if system := step.get("system"):
+            parts.append(_("system: %s") % system)
         if sends := step.get("sends"):
             parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)
         if started_at := step.get("started_at"):

@@ -14,10 +14,11 @@ from uuid import UUID, uuid4
 from django.db import Error as DatabaseFailure, connections
 
 from ..claims.claim import current_claim
-from ..claims.hold_reasons import NotKnownYet, UnexecutedCall, describe
+from ..claims.hold_reasons import KilledSweepers, UnexecutedCall, describe, locate
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..conf import current
+from ..core.causes import Cause, Reason, read_reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.open_calls import time_until_overdue
 from ..core.operations import Definition, UnknownCode
@@ -46,6 +47,8 @@ _HOUR = _LONGEST_PAUSE = 3600.0
 # So many sweeps of one claim take about that long, with the pauses between them.
 _SWEEPS_IN_AN_HOUR = 8
 _SWEEPS_IN_A_DAY = 30
+
+_MOST_KILLED = 3
 
 
 class SweepOutcome(str, Enum):
@@ -99,9 +102,10 @@ def sweep_next(alias: str, system: str, place: float) -> SweptClaim | None:
 
 
 def _hold_unread(store: Store, token: UUID, error: Exception) -> SweptClaim | None:
-    reason = (
+    reason = Reason(
         f"the record cannot be read or resolved ({describe(error)}): another version of the package may have written "
-        "it, or the settings do not fit its operation"
+        "it, or the settings do not fit its operation",
+        Cause.CODE_CHANGED,
     )
     claim = claims_in_flight(store.alias).filter(owner_token=token).only("operation", "sweeps").first()
     if claim is None:
@@ -123,7 +127,7 @@ def sweep_claim(store: Store, record: Record) -> SweptClaim:
     except Exception as error:
         failure = error
         if claim.sealed is None:
-            outcome, reason = _hold(claim, record, definition, error), describe(error)
+            outcome, reason = _hold(claim, record, definition, error), claim.explain(error)
         else:
             logger.exception("%s is finished; what its operation did afterwards failed.", record.id)
             outcome = SweepOutcome.FINISHED
@@ -180,15 +184,22 @@ def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record, defin
 
     :raises NeedsReview: the last three sweeps did not end. A person can have it swept again.
     """
-    killed = _KILLED.index(record.held_reason) + 1 if record.held_reason in _KILLED else 0
-    if killed == len(_KILLED):
-        raise NeedsReview("three sweepers in a row were killed at this operation")
+    killed = _count_killed(record)
+    if killed >= _MOST_KILLED:
+        raise KilledSweepers("three sweepers in a row were killed here, perhaps by a limit on memory or time")
     if record.sweeps >= _SWEEPS_IN_AN_HOUR:  # Most claims are resolved before, and need no further statement.
         pause = min(_pause_after(record.sweeps), _find_time_left(claim, definition))
-        store.hold(record.id, claim.row.owner_token, _KILLED[killed], sweep_after=max(pause, 0.0))
+        text = f"a sweeper took over {locate(record.progress)}, and is still at work or was killed"
+        reason = Reason(text, Cause.SWEEPER_KILLED, detail=str(killed + 1))
+        store.hold(record.id, claim.row.owner_token, reason, sweep_after=max(pause, 0.0))
 
 
-_KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")
+def _count_killed(record: Record) -> int:
+    """Return how many sweeps in a row have not ended. After a review, the count begins anew."""
+    reason = read_reason(record.held_reason)
+    if reason is None or reason.cause is not Cause.SWEEPER_KILLED or not reason.detail.isdecimal():
+        return 0
+    return int(reason.detail)
 
 
 def report_record(outcome: RequestOutcome, store: Store, record: Record) -> None:
@@ -208,23 +219,24 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     # Attempts that were not executed follow each other quickly, and say nothing about how long this failure lasts.
     sweeps = max(1, record.sweeps - (record.progress.not_executed if record.progress else 0))
     time_left = _find_time_left(claim, definition)
-    if isinstance(error, NeedsReview) or _has_lasted(record, error, sweeps) or time_left <= 0:
+    reason = claim.explain(error)
+    if isinstance(error, NeedsReview) or _has_lasted(record, reason, sweeps) or time_left <= 0:
         logger.error("%s needs review.", record.id)
-        claim.hold(describe(error), sweep_after=None, cause=unexpected)
+        claim.hold(reason, sweep_after=None, cause=unexpected)
         return SweepOutcome.NEEDS_REVIEW
     retry_after = _find_retry_after(claim, error)
     pause = min(retry_after or _pause_after(sweeps), time_left)
     if retry_after and pause > claim.row.lease:
         claim.end_lease_in(pause)  # A pause can be ended early, and does not keep a retry away.
-    claim.hold(describe(error), sweep_after=pause, cause=unexpected)
+    claim.hold(reason, sweep_after=pause, cause=unexpected)
     return SweepOutcome.POSTPONED
 
 
-def _has_lasted(record: Record, error: Exception, sweeps: int) -> bool:
+def _has_lasted(record: Record, reason: Reason, sweeps: int) -> bool:
     """Return whether a failure has repeated itself for so long that somebody has to hear of it."""
-    if isinstance(error, NotKnownYet) or record.held_reason != describe(error):
+    if reason.cause is Cause.NOT_KNOWN_YET or not reason.repeats(read_reason(record.held_reason)):
         return False
-    if isinstance(error, UnknownCode):
+    if reason.cause is Cause.CODE_CHANGED:
         least_sweeps, least_age = _SWEEPS_IN_AN_HOUR, _HOUR
     else:
         least_sweeps, least_age = _SWEEPS_IN_A_DAY, 22 * _HOUR

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from django.db.models import Case, CharField, Func, Value, When
+from django.db.models import Case, CharField, Func, Q, Value, When
 
-from ..core.causes import NOT_HELD, Cause, prefix_of
-from .ages import claims_in_flight
+from ..core.causes import Cause, prefix_of
+from .ages import claims_in_flight, needs_review
 from .dialects import Now
 
 if TYPE_CHECKING:
@@ -26,11 +26,13 @@ def cause_of_claim() -> Case:
     """Return the value of the ``Cause`` of a claim in flight."""
     from ..compat.records.reasons import match_old_reasons
 
-    stored = [cause for cause in Cause if cause not in NOT_HELD]
+    # A sweeper records beforehand that it was killed. That is true only once its lease has expired.
+    is_being_swept = Q(held_reason__startswith=prefix_of(Cause.SWEEPER_KILLED)) & ~needs_review()
+    has_not_failed = Q(held_reason__isnull=True) | is_being_swept
     return Case(
-        When(held_reason__isnull=True, lease_expires_at__gt=Now(), then=Value(Cause.RUNNING.value)),
+        When(has_not_failed, lease_expires_at__gt=Now(), then=Value(Cause.RUNNING.value)),
         When(held_reason__isnull=True, then=Value(Cause.WORKER_GONE.value)),
-        *[When(held_reason__startswith=prefix_of(cause), then=Value(cause.value)) for cause in stored],
+        *[When(held_reason__startswith=prefix_of(cause), then=Value(cause.value)) for cause in Cause],
         *match_old_reasons(),
         default=Value(Cause.OTHER.value),
     )
@@ -42,7 +44,9 @@ def system_of_claim() -> Func:
 
 
 _SYSTEM = {
-    "postgresql": "coalesce(jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system', '')",
+    "postgresql": """coalesce(
+        jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system', ''
+    )""",
     # The virtual column of backlog_indexes.
     "mysql": "CASE WHEN left(waits_for, 7) = 'system:' THEN substr(waits_for, 8) ELSE '' END",
     "sqlite": """coalesce((
@@ -53,5 +57,5 @@ _SYSTEM = {
 
 
 class _System(Func):
-    def as_sql(self, compiler: Any, connection: Any, *arguments: Any, **context: Any) -> Any:
+    def as_sql(self, compiler: Any, connection: Any, *_arguments: Any, **_context: Any) -> Any:
         return super().as_sql(compiler, connection, template=_SYSTEM[connection.vendor])

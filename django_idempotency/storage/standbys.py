@@ -16,6 +16,7 @@ from weakref import WeakKeyDictionary
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..core.causes import Cause
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..internals.django.db import within_test_case
 from .connecting import drop_if_read_only, own_connection
@@ -44,6 +45,8 @@ _COMMIT = (
 
 
 class NotReplicated(LoggableError):
+    hold_cause = Cause.DATABASE
+
     def __init__(self, cause: str) -> None:
         super().__init__(f"no synchronous standby has confirmed the last commits: {cause}")
 

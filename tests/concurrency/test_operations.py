@@ -204,7 +204,8 @@ def test_the_lease_of_a_sweeper_is_renewed_while_it_asks_and_no_longer(crowd, se
     assert list(sweeping.sweep("default", limit=1)) == []
     answer.set()
     (swept,) = sweeper.result(20)
-    assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, "ConnectionError")
+    assert swept.outcome is SweepOutcome.POSTPONED
+    assert swept.reason.startswith("ConnectionError was raised in the resolver")
     assert not _renewer()._renewals
 
 

@@ -240,7 +240,10 @@ def test_an_answer_before_the_operation_has_ended_is_not_sent(site, status):
     put_up(site, viewset, handler)
     response = site.send()
     assert (response.status_code, problem(response)) == (503, "outcome-unknown")
-    assert IdempotencyKey.objects.get().held_reason == "the operation has begun and was not finished"
+    assert (
+        IdempotencyKey.objects.get().held_reason
+        == "after the phase 'begin': the operation has begun and was not finished"
+    )
 
 
 @every_framework
@@ -256,7 +259,7 @@ def test_an_error_after_something_has_begun_is_no_answer(site, way, error):
     put_up(site, way, lambda call: Reply(fail().status))
     response = site.send()
     assert (response.status_code, problem(response)) == (503, "outcome-unknown")
-    assert IdempotencyKey.objects.get().held_reason == type(error).__name__
+    assert IdempotencyKey.objects.get().held_reason == f"{type(error).__name__} was raised after the phase 'first'"
     assert rows() == 1
 
 
@@ -264,7 +267,7 @@ def test_a_result_that_cannot_be_kept_is_held_and_says_which(site, outside):
     outside.answers = [{"id": 1, "at": {1}}]
     put_up(site, viewset, three_lines(payment(outside)))
     assert problem(site.send()) == "outcome-unknown"
-    assert IdempotencyKey.objects.get().held_reason.startswith("the result of the call 'authorise'.at is a set")
+    assert "the result of the call 'authorise'.at is a set" in IdempotencyKey.objects.get().held_reason
     assert IdempotencyKey.objects.get().sweep_after == NEVER
 
 

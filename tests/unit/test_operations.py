@@ -190,9 +190,18 @@ def caused(error, cause):
         (MisusedOperation("our own words"), "our own words"),
         (CallInTransaction("words of ours"), "words of ours"),
         (UnfinishedOperation(), "the operation has begun and was not finished"),
-        (UnansweredCall("send", TimeoutError("card 4242")), "the call 'send' ended in TimeoutError"),
-        (UnansweredCall("send", NotStorable("our own words")), "the call 'send' ended in our own words"),
-        (caused(OutcomeUnknown(), UnansweredCall("send", OSError())), "the call 'send' ended in OSError"),
+        (
+            UnansweredCall(Step("send", StepKind.CALL), TimeoutError("card 4242")),
+            "the call 'send' ended in TimeoutError",
+        ),
+        (
+            UnansweredCall(Step("send", StepKind.CALL), NotStorable("our own words")),
+            "the call 'send' got no clear answer: our own words",
+        ),
+        (
+            caused(OutcomeUnknown(), UnansweredCall(Step("send", StepKind.CALL), OSError())),
+            "the call 'send' ended in OSError",
+        ),
         (caused(OutcomeUnknown(), OSError("card 4242")), "OSError"),
         (OutcomeUnknown(), "OutcomeUnknown"),
         (MisusedOperation("red\x1b[31m\r\n\x00\ud800 é"), "red\\x1b[31m\\r\\n\\x00\\ud800 é"),

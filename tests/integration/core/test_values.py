@@ -80,7 +80,7 @@ def test_an_answer_that_cannot_be_stored_after_a_call_needs_review_at_once(works
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     assert workshop.record(called).needs_review
-    assert workshop.record(called).held_reason.startswith("the result of finish is a object")
+    assert "the result of finish is a object" in workshop.record(called).held_reason
 
 
 def test_a_result_of_a_resolver_that_cannot_be_stored_needs_review_at_once(workshop):
@@ -90,7 +90,7 @@ def test_a_result_of_a_resolver_that_cannot_be_stored_needs_review_at_once(works
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     workshop.lapse()
-    assert workshop.swept().reason.startswith("the resolver's result for 'send' is a set")
+    assert "the resolver's result for 'send' is a set" in workshop.swept().reason
     assert workshop.record(called).needs_review
 
 

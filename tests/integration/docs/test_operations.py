@@ -131,7 +131,8 @@ def test_what_is_neither_paid_nor_rejected_is_asked_for_again(workshop, verdict)
     bank.verdict = verdict
     stuck(workshop, payout)
     swept = workshop.swept()
-    assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, f"the bank has it as {verdict}")
+    assert swept.outcome is SweepOutcome.POSTPONED
+    assert swept.reason.endswith(f"has no result yet: the bank has it as {verdict}")
 
 
 def test_that_a_bank_without_keys_knows_nothing_is_for_a_person(workshop):

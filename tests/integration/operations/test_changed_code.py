@@ -60,7 +60,7 @@ def test_a_name_that_is_used_twice_is_held_for_a_person(workshop):
     with pytest.raises(OutcomeUnknown) as caught:
         workshop.run(called)
     assert isinstance(caught.value.__cause__, OperationChanged)
-    assert held_because(workshop) == "The step 'step' was reached twice; in a loop, give each turn a name of its own."
+    assert "The step 'step' was reached twice; in a loop, give each turn a name of its own." in held_because(workshop)
     assert needs_review(workshop)
     assert workshop.effects == ["first"]
 
@@ -95,11 +95,11 @@ def after_a_deployment(workshop, change, **how):
 CHANGES: dict[str, tuple[Any, str]] = {
     "all are gone": (
         lambda workshop: lambda op, *, amount: op.finish(lambda: workshop.effect("recorded")),
-        "not reached any more by .* before op.finish: reserve, authorise",
+        "it reaches op.finish without 'reserve', 'authorise'",
     ),
     "a new step in front": (
         lambda workshop: lambda op, *, amount: op.phase("check", lambda: workshop.effect("checked")),
-        "before the step 'check': reserve, authorise",
+        "reaches the step 'check' without 'reserve', 'authorise'",
     ),
     "another kind": (
         lambda workshop: lambda op, *, amount: op.call("reserve", workshop.send("reserve")),
@@ -117,7 +117,7 @@ def test_what_the_code_does_not_know_any_more_needs_review_and_not_guessed(works
     assert isinstance(caught.value.__cause__, OperationChanged)
     with pytest.raises(OperationChanged, match=message):
         raise caught.value.__cause__
-    assert held_because(workshop) == str(caught.value.__cause__)
+    assert str(caught.value.__cause__) in held_because(workshop)
     assert needs_review(workshop)
     assert workshop.effects == ["reserved"]
     assert [step for step, _ in workshop.sent] == ["authorise"]
@@ -129,7 +129,7 @@ def test_what_the_code_does_not_know_any_more_needs_review_and_not_guessed(works
     [
         ([("phase", "reserve"), ("phase", "authorise")], "was recorded as a call"),
         ([("phase", "reserve"), ("call", "authorise"), ("call", "authorise")], "was reached twice"),
-        ([("phase", "check"), ("phase", "reserve"), ("call", "authorise")], "not reached any more"),
+        ([("phase", "check"), ("phase", "reserve"), ("call", "authorise")], "has changed: it reaches"),
     ],
     ids=["another kind", "twice", "a new step in front"],
 )

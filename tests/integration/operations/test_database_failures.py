@@ -357,7 +357,7 @@ def test_a_number_in_an_error_of_the_project_is_not_recorded(workshop):
 
     with pytest.raises(OutcomeUnknown):
         workshop.run(workshop.declare(pay))
-    assert workshop.row().held_reason == "KeyError"
+    assert workshop.row().held_reason == "KeyError was raised in op.finish"
 
 
 def test_an_answer_that_cannot_be_recorded_is_held(workshop, monkeypatch):
@@ -373,7 +373,7 @@ def test_an_answer_that_cannot_be_recorded_is_held(workshop, monkeypatch):
         workshop.run(called)
     monkeypatch.undo()
     assert workshop.record(called).progress.open_call.name == "send"
-    assert workshop.row().held_reason == "OperationalError"
+    assert workshop.row().held_reason == "the database failed with OperationalError at the call 'send'"
 
 
 def test_nothing_is_sent_where_it_cannot_be_announced(workshop, monkeypatch):

@@ -51,7 +51,7 @@ def test_a_call_whose_result_cannot_be_stored_has_happened_and_is_held(workshop)
     called = workshop.declare(ask, downstream_takes_keys=True)
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
-    assert held_because(workshop).startswith("the result of the call 'send'.at[0] is a set, which cannot be stored")
+    assert "the result of the call 'send'.at[0] is a set, which cannot be stored" in held_because(workshop)
     assert workshop.record(called).needs_review
     assert next(describe_steps(workshop.row())).startswith("send: answered, sent 1 time")
     assert workshop.record(called).progress.open_call.name == "send"
@@ -78,7 +78,7 @@ def test_an_answer_that_cannot_be_stored_undoes_the_end(workshop):
     with pytest.raises(OutcomeUnknown):
         workshop.run(called)
     assert workshop.effects == ["first"]
-    assert held_because(workshop).startswith("the result of finish[1].at is a set")
+    assert "the result of finish[1].at is a set" in held_because(workshop)
 
 
 # --- the end ---

@@ -143,7 +143,7 @@ def test_a_later_phase_that_fails_is_held_and_gone_on_with(workshop, caplog):
         workshop.run(called)
     assert isinstance(caught.value.__cause__, ZeroDivisionError)
     assert workshop.effects == ["first"]
-    assert held_because(workshop) == "ZeroDivisionError"
+    assert held_because(workshop) == "ZeroDivisionError was raised in the phase 'second'"
     (line,) = [each for each in caplog.records if "is held" in each.message]
     assert line.exc_info[1] is caught.value.__cause__, "the developer needs the traceback"
     fails.clear()
@@ -378,7 +378,7 @@ def test_a_process_that_is_told_to_end_in_a_call_ends_and_the_key_is_held(worksh
     called = silent(workshop, error=SystemExit(1))
     with pytest.raises(SystemExit):
         workshop.run(called)
-    assert held_because(workshop) == "SystemExit"
+    assert held_because(workshop) == "the worker was stopped by SystemExit at the call 'authorise'"
     assert workshop.record(called).progress.open_call.name == "authorise"
 
 

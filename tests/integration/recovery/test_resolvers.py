@@ -123,10 +123,13 @@ def test_a_resolver_is_not_asked_about_phases(workshop, asked):
 def test_what_the_resolver_cannot_say_is_asked_again_later(workshop):
     no_resolution = "The resolver of {name!r} must return Happened, DidNotHappen or Unknown."
     said = [
-        (Unknown("the clerk is at lunch"), "the clerk is at lunch"),
-        (Unknown(), "the other system does not know yet"),
-        (ConnectionError("card 4242"), "ConnectionError"),
-        (None, no_resolution),
+        (Unknown("the clerk is at lunch"), "the call 'authorise' has no result yet: the clerk is at lunch"),
+        (Unknown(), "the call 'authorise' has no result yet: the other system does not know yet"),
+        (
+            ConnectionError("card 4242"),
+            "ConnectionError was raised in the resolver that asks about the call 'authorise'",
+        ),
+        (None, f"in the resolver that asks about the call 'authorise': {no_resolution}"),
     ]
     answers = iter([resolution for resolution, _ in said])
 
@@ -146,10 +149,10 @@ def test_what_the_resolver_cannot_say_is_asked_again_later(workshop):
 
 @pytest.mark.full
 def test_words_of_the_other_side_that_cannot_be_stored_do_not_stop_the_others(workshop):
-    said, stored = "half \ud83d, nul \0", "half \\ud83d, nul \\x00"
+    said, stored = "half \ud83d, nul \0", "the call 'authorise' has no result yet: half \\ud83d, nul \\x00"
     stale(workshop, [TimeoutError()], resolver=look_up(Unknown(said)))
     claim = workshop.abandoned(payment(workshop, ["yes"]), ago=60)
-    first, second = workshop.sweep()
+    first, second = sorted(workshop.sweep(), key=lambda swept: swept.id == claim.id)
     assert (first.outcome, first.reason) == (SweepOutcome.POSTPONED, stored)
     assert (second.id, second.outcome) == (claim.id, SweepOutcome.RELEASED)
     assert workshop.row().held_reason == stored

@@ -133,7 +133,8 @@ def test_an_owner_that_comes_in_the_last_moment_keeps_its_key(workshop, monkeypa
     workshop.abandoned(payment(workshop, ["yes"]))
     monkeypatch.setattr(type(workshop.store), "release", Mock(return_value=False))
     swept = workshop.swept()
-    assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, "LeaseLost")
+    assert swept.outcome is SweepOutcome.POSTPONED
+    assert swept.reason.startswith("another attempt took the key over")
 
 
 # --- resume ---
@@ -200,7 +201,7 @@ def test_what_fails_for_a_day_needs_review(workshop):
     workshop.lapse()
     workshop.change(sweep_after=timezone.now())
     swept = workshop.swept()
-    assert (swept.outcome, swept.reason) == (SweepOutcome.NEEDS_REVIEW, "ZeroDivisionError")
+    assert (swept.outcome, swept.reason) == (SweepOutcome.NEEDS_REVIEW, "ZeroDivisionError was raised in op.finish")
 
 
 def test_an_operation_that_kills_its_sweeper_each_time_needs_review(workshop):
@@ -275,7 +276,7 @@ def test_without_keys_and_without_a_resolver_it_needs_review(workshop, caplog):
     called = stale(workshop, [TimeoutError()])
     swept = workshop.swept()
     assert swept.outcome is SweepOutcome.NEEDS_REVIEW
-    assert swept.reason == "the call 'authorise' was sent to a system that takes no keys and cannot be asked"
+    assert swept.reason == "the call 'authorise' got no answer, and the system takes no keys and cannot be asked"
     assert needs_review(workshop)
     assert workshop.row().held_reason == swept.reason
     assert len(workshop.sent) == 1
@@ -330,7 +331,7 @@ def test_a_connection_that_broke_while_the_other_side_was_asked_does_not_keep_it
 
     stale(workshop, [TimeoutError()], resolver=resolver)
     assert workshop.sweep_outcomes() == [SweepOutcome.POSTPONED]
-    assert workshop.row().held_reason == "TimeoutError"
+    assert workshop.row().held_reason == "TimeoutError was raised in the resolver that asks about the call 'authorise'"
 
 
 @pytest.mark.full
@@ -357,7 +358,7 @@ def test_code_that_has_changed_sends_nothing_again(workshop):
     workshop.redeclare(called, without_reserving, downstream_takes_keys=True)
     swept = workshop.swept()
     assert (swept.outcome, needs_review(workshop)) == (SweepOutcome.NEEDS_REVIEW, True)
-    assert "not reached any more" in swept.reason
+    assert "has changed: it reaches" in swept.reason
     assert len(workshop.sent) == 1
 
 
@@ -479,7 +480,8 @@ def test_a_sweeper_that_was_overtaken_itself_writes_nothing(workshop, rival):
     called = stale(workshop, [TimeoutError()], resolver=resolver)
     before = workshop.row()
     swept = workshop.swept()
-    assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, "LeaseLost")
+    assert swept.outcome is SweepOutcome.POSTPONED
+    assert swept.reason.startswith("another attempt took the key over")
     record = workshop.record(called)
     assert (record.owner_token, record.progress.open_call.name) == (taken[0].owner_token, "authorise")
     after = workshop.row()

@@ -260,4 +260,4 @@ def test_a_void_whose_steps_have_changed_needs_review(workshop):
     workshop.change(sweep_after=timezone.now())
     swept = workshop.swept()
     assert (swept.outcome, needs_review(workshop)) == (SweepOutcome.NEEDS_REVIEW, True)
-    assert "not reached any more" in swept.reason
+    assert "has changed: it reaches" in swept.reason
