@@ -1,6 +1,6 @@
 """Payments whose answers get lost, whose workers are killed and whose bank is silent, and what customers pay for them.
 
-    python -m example_project.demo              # half a minute; ends with 0 if everything was as promised
+    python -m example_project.demo              # under a minute; ends with 0 if everything was as promised
     python -m example_project.demo --verbose    # with each request and each check
     python -m example_project.demo --serve      # the same to try in a browser, and the admin, until Ctrl-C
 

@@ -20,7 +20,7 @@ from django.db import connection
 
 ROOT = Path(__file__).parents[2]
 PATIENT = 250
-"""Seconds. The whole demo takes twenty on a machine that does nothing else."""
+"""Seconds. The whole demo takes under a minute on a machine that does nothing else."""
 
 pytestmark = [
     pytest.mark.thorough,

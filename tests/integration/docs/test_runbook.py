@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from io import StringIO
+from unittest.mock import Mock
 
 import pytest
 from celery import shared_task
 from django.core import mail
-from django.core.management import call_command
+from django.core.management import CommandError, call_command, load_command_class
 from rest_framework.response import Response
 from rest_framework.test import APIRequestFactory, force_authenticate
 from rest_framework.views import APIView
@@ -15,6 +18,7 @@ from rest_framework.views import APIView
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import Declined
 from example_project.demo.processor import Fault
 from example_project.payments import cards
 from example_project.payments.factories import AccountFactory
@@ -22,6 +26,7 @@ from example_project.payments.models import CardPayment
 from example_project.payments.operations import authorise
 from tests.support.card_payments import assert_consistent, let_time_pass
 from tests.support.recipes import run_recipe
+from tests.support.walkthrough import REPOSITORY
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
 
@@ -116,3 +121,33 @@ def test_nobody_else_can_look_a_payment_up(control):
     assert Shop().pay() == 201
     assert look_up(AccountFactory.create().owner).data == []
     assert look_up(None).status_code == 401
+
+
+def find_commands(start=""):
+    page = (REPOSITORY / "docs/how-to/runbook.md").read_text(encoding="utf-8")
+    commands = re.findall(f"python manage.py idempotency ({start}.*)", page)
+    assert commands
+    return [shlex.split(command) for command in commands]
+
+
+def test_each_command_of_the_runbook_has_valid_options():
+    parser = load_command_class("django_idempotency", "idempotency").create_parser("manage.py", "idempotency")
+    for command in find_commands():
+        assert parser.parse_args(command).subcommand == command[0]
+
+
+def test_the_steps_for_a_bad_deployment_finish_a_payment_in_review(control, monkeypatch):
+    shop = Shop()
+    control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
+    assert shop.pay() == 503
+    with monkeypatch.context() as faulty:
+        faulty.setattr(cards, "record", Mock(side_effect=Declined))
+        with pytest.raises(CommandError, match="Needs review"):
+            sweep_later()
+
+    preview, resume = find_commands("resume --operation")
+    for command, status in ((preview, "reserved"), (resume, "authorised")):
+        call_command("idempotency", *command, stdout=StringIO())
+        sweep_later()
+        assert shop.read_statuses() == [status]
+    assert_consistent(control)
