@@ -22,6 +22,7 @@ from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
 from django_idempotency.schedules import beat_schedule
 from django_idempotency.storage import backlog
 from django_idempotency.storage.ages import claims_in_flight
+from django_idempotency.storage.causes import SLOT_SCOPE
 from django_idempotency.testing.operations import let_time_pass
 from tests.support.backends import on_postgres
 
@@ -283,7 +284,7 @@ class TestCeleryMessages:
         repeats = []
         bank.side_effect = lambda _: repeats.append(self.deliver(self.messages[0]))
         assert (self.deliver(self.messages[0]), repeats) == ({"finished": 4}, [{}] * 4)
-        assert not claims_in_flight(workshop.alias).filter(scope=slots.SCOPE).exists()
+        assert not claims_in_flight(workshop.alias).filter(scope=SLOT_SCOPE).exists()
 
     def test_a_sweep_leaves_the_claims_to_an_earlier_one_unless_that_hangs(self, workshop):
         stuck(workshop, 1)
