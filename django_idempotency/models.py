@@ -139,6 +139,8 @@ class OldestInFlight(models.Model):
     endpoint = models.CharField(max_length=ENDPOINT_LENGTH)
     seconds = models.BigIntegerField()
     """By the clock of the database."""
+    waiting = models.BigIntegerField(null=True)
+    """How many of its claims were held or stale, and needed no review. ``None`` if an earlier release has measured."""
 
     class Meta:
         db_table = "idempotency_oldest_in_flight"

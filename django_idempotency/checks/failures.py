@@ -7,12 +7,16 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from django.core.checks import CheckMessage
+from django.db import Error as DatabaseFailure
 from django.db.models import Q
 
+from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.wording import number_of
 from ..monitoring import history
-from ..storage.ages import claims_in_flight, needs_review
+from ..storage.ages import needs_review
+from ..storage.causes import unfinished_keys
+from ..storage.transaction_state import time_limit
 from .ids import found
 
 # One failure is what retries are for, and a deployment can cause a second one.
@@ -20,8 +24,8 @@ _REPEATEDLY = 3
 _FAILED_SHARE = 0.1
 # A view also releases its key when it refuses wrong input. So releases count only if hardly any run succeeds.
 _MANY_RELEASED, _RELEASED_SHARE = 5, 0.9
-# The short period shows an outage of a busy endpoint soon, and the long one shows slow work that fails.
-_PERIODS = {"hour": timedelta(hours=1), "five minutes": timedelta(minutes=5)}
+# So many runs in a row would hardly succeed if that share still failed.
+_RUNS_TO_RECOVER = 30
 
 _RUNS = (RequestOutcome.NEW, RequestOutcome.TAKEOVER)
 _FAILURES = (RequestOutcome.UNAVAILABLE, RequestOutcome.FENCED, RequestOutcome.HELD)
@@ -30,7 +34,7 @@ _FAILURES = (RequestOutcome.UNAVAILABLE, RequestOutcome.FENCED, RequestOutcome.H
 def failing_keys(alias: str) -> Iterator[CheckMessage]:
     # A request has failed before the first sweep.
     repeated = Q(attempts__gte=_REPEATEDLY) | Q(sweeps__gte=_REPEATEDLY - 1)
-    claims = claims_in_flight(alias).filter(repeated).exclude(needs_review())
+    claims = unfinished_keys(alias).filter(repeated).exclude(needs_review())
     if oldest := claims.order_by("claimed_at").values_list("pk", flat=True).first():
         yield found(
             "W070",
@@ -41,14 +45,45 @@ def failing_keys(alias: str) -> Iterator[CheckMessage]:
 
 
 def failing_endpoints() -> Iterator[CheckMessage]:
-    messages = {
-        endpoint: f"{endpoint} keeps failing. In the last {period}, {failures}."
-        for period, duration in _PERIODS.items()
-        for endpoint, counts in history.totals(since=duration).items()
-        if (failures := _describe_failures(Counter(counts)))
-    }
-    for message in messages.values():
-        yield found("W071", message, "The loggers django_idempotency and django.request, or the worker, say why.")
+    # The short period shows an outage of a busy endpoint soon, and the long one shows slow work that fails.
+    latest = history.totals(since=timedelta(minutes=5))
+    for endpoint, counts in history.totals(since=timedelta(hours=1)).items():
+        failures = _describe_lasting_failures(endpoint, Counter(counts), Counter(latest.get(endpoint, {})))
+        if failures:
+            hint = "The loggers django_idempotency and django.request, or the worker, say why."
+            yield found("W071", f"{endpoint} keeps failing. {failures}", hint)
+
+
+def _describe_lasting_failures(endpoint: str, hour: Counter[str], latest: Counter[str]) -> str | None:
+    """Return None if the failures are few, or over."""
+    if not (_describe_failures(hour) or _describe_failures(latest)) or _has_recovered(latest):
+        return None
+    held = RequestOutcome.HELD.value
+    if hour[held] and not _may_have_held_keys(endpoint):
+        hour[held] = latest[held] = 0  # All of them have finished since.
+    for period, counts in (("five minutes", latest), ("hour", hour)):
+        failures = _describe_failures(counts)
+        if failures:
+            return f"In the last {period}, {failures}."
+    return None
+
+
+def _has_recovered(latest: Counter[str]) -> bool:
+    runs = sum(latest[each.value] for each in _RUNS) - latest[RequestOutcome.RELEASED.value]
+    has_failed = any(latest[each.value] for each in _FAILURES)
+    return runs >= _RUNS_TO_RECOVER and not has_failed and not _describe_failures(latest)
+
+
+def _may_have_held_keys(endpoint: str) -> bool:
+    for alias in current().DATABASES:
+        keys = unfinished_keys(alias).alias(endpoint=history.endpoint_of_scope())
+        try:
+            with time_limit(alias):
+                if keys.filter(endpoint=endpoint, held_reason__isnull=False).exists():
+                    return True
+        except DatabaseFailure:
+            return True  # The checks of that database say why.
+    return False
 
 
 def _describe_failures(counts: Counter[str]) -> str | None:

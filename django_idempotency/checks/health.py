@@ -27,8 +27,9 @@ from ..recovery.loading import load_operations
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
-from ..storage.ages import claims_in_flight, needs_review, span, stale_for, with_ages
+from ..storage.ages import claims_by_id, needs_review, span, stale_for, with_ages
 from ..storage.base import skip_unreadable
+from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog
 from .encryption import missing_encryption_keys
@@ -140,7 +141,7 @@ def _sweeper(alias: str) -> Iterator[CheckMessage]:
 
 def stale_claims(alias: str, *, longer_than: timedelta) -> tuple[int, timedelta]:
     """Return how many claims have been stale for longer than that, and for how long the first of them."""
-    stale = claims_in_flight(alias).annotate(waits=stale_for()).filter(waits__gt=longer_than)
+    stale = unfinished_keys(alias).annotate(waits=stale_for()).filter(waits__gt=longer_than)
     totals = stale.aggregate(number=Count("pk"), longest=Max("waits"))
     return totals["number"], totals["longest"] or timedelta(0)
 
@@ -157,7 +158,7 @@ def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
 
 
 def _reviews(alias: str) -> Iterator[CheckMessage]:
-    claims = claims_in_flight(alias).filter(needs_review())
+    claims = unfinished_keys(alias).filter(needs_review())
     oldest: Any = with_ages(claims).order_by("claimed_at").first()
     if oldest is not None:
         yield found(
@@ -171,8 +172,10 @@ def _reviews(alias: str) -> Iterator[CheckMessage]:
 
 def _unanswered_calls(alias: str) -> Iterator[CheckMessage]:
     now = store_for(alias).now()
-    expired = with_ages(claims_in_flight(alias)).filter(lease_expires_at__lte=Now()).order_by("lease_expires_at")
-    claims = ((claim.pk, partial(_remembered_for, claim, now)) for claim in expired[:_MOST_CLAIMS])
+    expired = unfinished_keys(alias).filter(lease_expires_at__lte=Now()).order_by("lease_expires_at")
+    first_ids = list(expired.values_list("pk", flat=True)[:_MOST_CLAIMS])  # Sorting whole rows takes much longer.
+    rows = claims_by_id(alias, first_ids).values_list("pk", "operation", "steps", named=True)
+    claims = ((claim.pk, partial(_remembered_for, claim, now)) for claim in rows)
     unanswered = sorted(call for call in skip_unreadable(alias, claims) if call is not None)
     if unanswered:
         left, first = unanswered[0]

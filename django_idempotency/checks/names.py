@@ -18,7 +18,7 @@ from ..functions import registered_names
 from ..monitoring import history
 from ..recovery.loading import load_operations
 from ..retention.chunks import latest
-from ..storage.ages import claims_in_flight
+from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.transaction_state import time_limit
 from .ids import found
@@ -42,7 +42,7 @@ def vanished_names(alias: str) -> Iterator[CheckMessage]:
 def _used_endpoints(alias: str) -> list[str]:
     records = [chunk.filter(expires_at__gt=Now()) for chunk in latest(connections[alias])]
     used: set[str] = set()
-    for keys in (claims_in_flight(alias), *records):
+    for keys in (unfinished_keys(alias), *records):
         keyed = keys.exclude(scope__startswith=f"{WITHOUT_KEY} ").order_by()
         used.update(keyed.values_list(history.endpoint_of_scope(), flat=True).distinct())
     if alias == current().DATABASES[0]:

@@ -1,4 +1,4 @@
-"""Show the state of the store: keys in flight, stale and held, how far partitions reach, and signs of broken clients.
+"""Show the state of the store: what unfinished keys wait for, how far partitions reach, and signs of broken clients.
 
 It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
 needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right
@@ -9,6 +9,7 @@ docs/how-to/production.md that are not done. Signs of broken clients do not chan
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,10 +25,14 @@ from ..checks import find_health_faults
 from ..checks.health import HEALTH
 from ..checks.ids import short_id
 from ..conf import current
+from ..core.wording import visible
 from ..monitoring import history
 from ..monitoring.broken_clients import Sign, find_signs
 from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
+from ..monitoring.incident import Group, group_unfinished
+from ..monitoring.trend import PERIOD, Trend, find_trend
 from ..recovery.display import format_duration
+from ..recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
 from ..storage.connecting import drop_if_broken
 from . import reports
 from .reports import Options, Output
@@ -46,15 +51,26 @@ class StatusReport(reports.DatabaseReport):
     last_sweep: timedelta | None = None
     faults: Sequence[CheckMessage] = ()
     signs: Sequence[Sign] = ()
+    unfinished: Sequence[Group] = ()
+    trend: Trend | None = None
 
     def document(self) -> dict[str, Any]:
         return vars(self) | {
             "gauges": self.gauges and vars(self.gauges),
-            "claims": [vars(each) | {"oldest": each.oldest.total_seconds()} for each in self.claims],
+            "claims": [_in_seconds(each) for each in self.claims],
             "last_sweep": None if self.last_sweep is None else self.last_sweep.total_seconds(),
             "faults": [{"id": fault.id, "message": fault.msg, "hint": fault.hint} for fault in self.faults],
             "signs": [vars(each) | {"observation": each.observation, "advice": each.advice} for each in self.signs],
+            "unfinished": [_in_seconds(each) for each in self.unfinished],
+            "trend": self.trend and _in_seconds(self.trend),
+            "headlines": write_headlines(self.unfinished),
         }
+
+
+def _in_seconds(figures: object) -> dict[str, Any]:
+    """Return the fields of a dataclass, with its durations in seconds."""
+    fields = vars(figures)
+    return fields | {name: value.total_seconds() for name, value in fields.items() if isinstance(value, timedelta)}
 
 
 def run(output: Output, options: Options) -> None:
@@ -76,6 +92,9 @@ def _inspect(report: StatusReport) -> None:
     with suppress(history.CountsUnavailable):
         report.last_sweep = history.last_sweep(alias)
     report.signs = find_signs(alias)
+    report.unfinished = group_unfinished(alias)
+    readings = history.read_waiting(alias, since=PERIOD)
+    report.trend = find_trend(readings, count_waiting(report.unfinished), now=time.time())
 
 
 def _count_outcomes() -> dict[str, Sums]:
@@ -89,6 +108,8 @@ def _count_outcomes() -> dict[str, Sums]:
 
 def _describe(report: StatusReport) -> Iterator[str]:
     yield f"{report.database}:"
+    for line in _describe_unfinished(report):
+        yield f"  {visible(line)}".rstrip()
     if report.gauges is not None:
         for name, value in _gauge_lines(report, report.gauges):
             yield f"  {name:<18}{value}"
@@ -99,16 +120,46 @@ def _describe(report: StatusReport) -> Iterator[str]:
         yield f"  {sign.endpoint}: {sign.observation}."
         yield f"    {sign.advice}"
     if report.error is None and not report.faults:
-        yield "  nothing has to be done"
+        if count_waiting(report.unfinished):
+            yield "  nothing has to be done yet: retries and sweepers take up the keys that wait"
+        else:
+            yield "  nothing has to be done"
         if not current().COUNTS:
             yield "  COUNTS is off, so endpoints that keep failing are not noticed"
+
+
+def _describe_unfinished(report: StatusReport) -> Iterator[str]:
+    if not report.unfinished:
+        return
+    headlines = write_headlines(report.unfinished)
+    for headline in headlines:
+        yield f"{headline}."
+    if headlines and current().COUNTS:
+        yield describe_trend(report.trend)
+    rows = [name_columns()]
+    for group in report.unfinished:
+        operation, system, _label, *figures = describe_group(group)
+        rows.append([operation, system, group.cause.value, *figures])  # as ``resume --cause`` takes it
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    yield ""
+    for row in rows:
+        yield "  ".join(map(str.ljust, row, widths))
+    yield ""
+
+
+def _describe_stale(report: StatusReport, gauges: Gauges) -> str:
+    """Count what a sweep would take, as Prometheus does."""
+    held = gauges.stale - sum(each.stale for each in report.claims)
+    if held > 0:
+        return f"{gauges.stale}, including {held} held"
+    return str(gauges.stale)
 
 
 def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, str]]:
     oldest = gauges.oldest_in_flight_seconds
     yield "in flight", f"{gauges.in_flight}" + ("" if oldest is None else f", the oldest for {_format_seconds(oldest)}")
     yield "held", str(sum(each.held for each in report.claims))
-    yield "stale", str(sum(each.stale for each in report.claims))
+    yield "stale", _describe_stale(report, gauges)
     yield "needs review", str(sum(each.needs_review for each in report.claims))
     if gauges.staged_tasks:
         age = _format_seconds(gauges.oldest_task_seconds)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
@@ -11,7 +12,8 @@ from django.db.models import Count, Q
 
 from ..retention import partitions
 from ..storage import store_for
-from ..storage.ages import claim_conditions, claims_in_flight, is_stale, needs_review
+from ..storage.ages import claim_state, is_stale, needs_review
+from ..storage.causes import unfinished_keys
 from ..storage.staged_tasks import measure_backlog
 from ..storage.transaction_state import time_limit
 from .history import age_of_oldest, endpoint_of_scope
@@ -53,7 +55,7 @@ FROM pg_partition_tree('idempotency_key') AS tree JOIN pg_class AS c ON c.oid = 
 def gauges(connection: BaseDatabaseWrapper) -> Gauges:
     size, sealed, ahead = None, None, None
     with time_limit(connection.alias):
-        found: dict[str, Any] = claims_in_flight(connection.alias).aggregate(
+        found: dict[str, Any] = unfinished_keys(connection.alias).aggregate(
             in_flight=Count("pk"),
             oldest=age_of_oldest(),
             held=Count("held_at"),
@@ -97,10 +99,14 @@ class ClaimsInFlight:
 
 def count_claims(alias: str) -> list[ClaimsInFlight]:
     """Return the claims in flight by endpoint, the one with the oldest claim first."""
-    claims = claims_in_flight(alias).order_by()
-    endpoints = claims.values_list(endpoint_of_scope()).annotate(
-        total=Count("pk"),
-        oldest=age_of_oldest(),
-        **{state: Count("pk", filter=condition) for state, condition in claim_conditions().items()},
-    )
-    return sorted((ClaimsInFlight(*row) for row in endpoints), key=lambda each: each.oldest, reverse=True)
+    states = unfinished_keys(alias).values_list(endpoint_of_scope(), claim_state())
+    numbers: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    oldest: dict[str, timedelta] = {}
+    for endpoint, state, number, age in states.annotate(number=Count("*"), age=age_of_oldest()):
+        numbers[endpoint][state] = number
+        oldest[endpoint] = max(age, oldest.get(endpoint, age))
+    found = [
+        ClaimsInFlight(endpoint, n.total(), oldest[endpoint], n["held"], n["stale"], n["needs review"])
+        for endpoint, n in numbers.items()
+    ]
+    return sorted(found, key=lambda each: each.oldest, reverse=True)

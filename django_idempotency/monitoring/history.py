@@ -1,4 +1,4 @@
-"""The history of each endpoint, by minute: how often each outcome occurred, and how old its oldest claim in flight was.
+"""The history of each endpoint, by minute: its outcomes, the age of its oldest claim, and how many claims waited.
 
 Processes add the outcomes that they have counted (``counting``). The age of a claim can only be read while the claim is
 in flight: a sweeper records it about once a minute, so no request pays for it, and it is recorded while all requests
@@ -15,7 +15,7 @@ from typing import Any
 
 from django.db import Error as DatabaseFailure, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Expression, F, Max, Min, QuerySet, Sum, Value
+from django.db.models import Count, Expression, F, Max, Min, Q, QuerySet, Sum, Value
 from django.db.models.functions import Left, StrIndex, Substr
 
 from ..conf import current
@@ -24,9 +24,12 @@ from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..internals.django.db import supports_multiple_statements
 from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
-from ..storage.ages import claims_in_flight, span
+from ..storage.ages import is_stale, needs_review, span
 from ..storage.base import as_kept
-from ..storage.dialects import DIALECTS, Now
+from ..storage.causes import unfinished_keys
+from ..storage.dialects import DIALECTS, Interval, Now
+from ..storage.schema import is_missing
+from ..storage.transaction_state import time_limit
 
 KEPT_FOR = timedelta(days=14)
 """The longest range of the dashboard. Prometheus keeps metrics for longer."""
@@ -46,9 +49,10 @@ ON CONFLICT (minute, endpoint, outcome) DO UPDATE SET n = kept.n + excluded.n
 """,
     """
 WITH old AS (DELETE FROM idempotency_oldest_in_flight WHERE minute < %s AND minute <> {start} RETURNING *)
-INSERT INTO idempotency_oldest_in_flight AS kept (minute, endpoint, seconds)
-SELECT {start}, endpoint, max(seconds) FROM old GROUP BY 1, 2
-ON CONFLICT (minute, endpoint) DO UPDATE SET seconds = greatest(kept.seconds, excluded.seconds)
+INSERT INTO idempotency_oldest_in_flight AS kept (minute, endpoint, seconds, waiting)
+SELECT {start}, endpoint, max(seconds), max(waiting) FROM old GROUP BY 1, 2
+ON CONFLICT (minute, endpoint) DO UPDATE
+SET seconds = greatest(kept.seconds, excluded.seconds), waiting = greatest(kept.waiting, excluded.waiting)
 """,
 )
 
@@ -142,17 +146,38 @@ def age_of_oldest() -> Expression:
     return span(Now(), Min("claimed_at"))
 
 
+def is_waiting() -> Q:
+    """Return the condition of claims that were interrupted, and that a retry or a sweeper will finish."""
+    return (Q(held_reason__isnull=False) | Q(is_stale())) & ~needs_review()
+
+
 def record_oldest(alias: str) -> None:
-    """Record the age of the oldest claim of each endpoint, unless another sweeper has done so in this minute."""
+    """Record the oldest age and the waiting claims of each endpoint, unless a sweeper has done so in this minute."""
     minute = as_stored(datetime.now(timezone.utc).replace(second=0, microsecond=0), alias)
-    in_flight = claims_in_flight(alias).order_by()
+    endpoints = unfinished_keys(alias).values_list(endpoint_of_scope())
+    rows = endpoints.annotate(age=age_of_oldest(), waiting=Count("pk", filter=is_waiting()))
     OldestInFlight.objects.using(alias).bulk_create(
         (
-            OldestInFlight(minute=minute, endpoint=endpoint, seconds=max(0, int(age.total_seconds())))
-            for endpoint, age in in_flight.values_list(endpoint_of_scope()).annotate(age=age_of_oldest())
+            OldestInFlight(minute=minute, endpoint=endpoint, seconds=max(0, int(age.total_seconds())), waiting=waiting)
+            for endpoint, age, waiting in rows
         ),
         ignore_conflicts=True,
     )
+
+
+def read_waiting(alias: str, *, since: timedelta) -> dict[int, int]:
+    """Return how many claims waited within the last ``since``, by the minute since the epoch."""
+    if not current().COUNTS:
+        return {}
+    first = as_stored(datetime.now(timezone.utc) - since, alias)
+    readings = OldestInFlight.objects.using(alias).filter(minute__gte=first, waiting__isnull=False)
+    try:
+        with time_limit(alias):
+            return dict(readings.values_list(Interval(F("minute"), step=60)).annotate(Sum("waiting")))
+    except DatabaseFailure as error:
+        if is_missing(error):
+            return {}  # A check reports the migration that is not applied.
+        raise
 
 
 def delete_old(alias: str) -> None:

@@ -10,11 +10,14 @@ import fcntl
 import logging
 import os
 import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import fields
-from itertools import count
+from datetime import timedelta
+from itertools import chain, count
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -27,6 +30,7 @@ from ..storage.connecting import closed_again, drop_if_broken
 from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
 from .gauges import Gauges, gauges
+from .incident import Group, group_unfinished
 
 try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Histogram, values as storage
@@ -53,34 +57,90 @@ AGES = Histogram(
 # An alert on a gauge that is gone would be silent for ever.
 _FORMER_GAUGES = {"stuck": "stale", "left_to_a_person": "needs_review"}
 
+MOST_GROUPS = 100
+"""How many groups of a database keep their operation and system. A project may have a system for each tenant."""
+
+
+class _GroupGauge(NamedTuple):
+    field: str
+    combine: Callable[[list[float]], float]
+    help: str
+
+
+_GROUP_GAUGES = {
+    "unfinished": _GroupGauge("total", sum, "Unfinished keys."),
+    "unfinished_waiting": _GroupGauge("waiting", sum, "Keys that are held or stale, and need no review."),
+    "unfinished_due": _GroupGauge("due", sum, "Keys that a sweeper could take over now."),
+    "unfinished_needs_review": _GroupGauge("needs_review", sum, "Keys that only a person can decide."),
+    "unfinished_oldest_seconds": _GroupGauge("oldest", max, "Age of the oldest unfinished key."),
+    "unfinished_resend_seconds": _GroupGauge("resend_left", min, "Time until the first call cannot be sent again."),
+}
+
+_Sample = tuple[str, Sequence[str], float]
+"""A name, the labels after the database, and a value."""
+
 
 class GaugesOfDatabases(Collector):
     """Reads the gauges of each of the setting DATABASES. If one does not answer, it has no gauges in this scrape."""
 
     def describe(self) -> list[GaugeMetricFamily]:
-        helps = {each.name: each.metadata["help"] for each in fields(Gauges)}
-        helps |= {old: f"Deprecated. Use django_idempotency_{new}." for old, new in _FORMER_GAUGES.items()}
-        return [
-            GaugeMetricFamily(f"django_idempotency_{name}", text, labels=["database"]) for name, text in helps.items()
-        ]
+        return list(_build_families().values())
 
     def collect(self) -> list[GaugeMetricFamily]:
-        families = self.describe()
+        families = _build_families()
         for alias in current().DATABASES:
             connection = connections[alias]
             try:
                 # Servers of metrics answer in threads of their own, whose connections nobody else closes.
                 with closed_again(connection):
-                    found = gauges(connection)
+                    for name, labels, value in chain(_sample_store(alias), _sample_groups(alias)):
+                        families[name].add_metric([alias, *labels], value)
             except Exception as error:  # noqa: BLE001 - the other metrics are still useful
                 logger.warning("No gauges of %r: %s.%s", alias, error_class(error), advise_if_missing(error, alias))
                 drop_if_broken(connection)
-                continue
-            values = vars(found) | {old: getattr(found, new) for old, new in _FORMER_GAUGES.items()}
-            for (name, value), family in zip(values.items(), families, strict=True):
-                if value is not None or name == "oldest_in_flight_seconds":
-                    family.add_metric([alias], value or 0)
-        return families
+        return list(families.values())
+
+
+def _build_families() -> dict[str, GaugeMetricFamily]:
+    families = {}
+
+    def add(name: str, text: str, *labels: str) -> None:
+        families[name] = GaugeMetricFamily(f"django_idempotency_{name}", text, labels=["database", *labels])
+
+    for field in fields(Gauges):
+        add(field.name, field.metadata["help"])
+    for old, new in _FORMER_GAUGES.items():
+        add(old, f"Deprecated. Use django_idempotency_{new}.")
+    for name, gauge in _GROUP_GAUGES.items():
+        add(name, gauge.help, "operation", "system", "cause")
+    return families
+
+
+def _sample_store(alias: str) -> Iterator[_Sample]:
+    found = gauges(connections[alias])
+    values = vars(found) | {old: getattr(found, new) for old, new in _FORMER_GAUGES.items()}
+    for name, value in values.items():
+        if value is not None or name == "oldest_in_flight_seconds":
+            yield name, (), value or 0
+
+
+def _sample_groups(alias: str) -> Iterator[_Sample]:
+    values: defaultdict[tuple[str, Sequence[str]], list[float]] = defaultdict(list)
+    for rank, group in enumerate(group_unfinished(alias)):
+        for name, gauge in _GROUP_GAUGES.items():
+            value = getattr(group, gauge.field)
+            if isinstance(value, timedelta):
+                value = value.total_seconds()
+            if value is not None:
+                values[name, _choose_labels(group, rank)].append(value)
+    for (name, labels), numbers in values.items():
+        yield name, labels, _GROUP_GAUGES[name].combine(numbers)
+
+
+def _choose_labels(group: Group, rank: int) -> Sequence[str]:
+    if rank < MOST_GROUPS:
+        return group.operation, group.system, group.cause.value
+    return "(other)", "(other)", group.cause.value
 
 
 def registry() -> CollectorRegistry:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from django.db.models import DateTimeField, Func, IntegerField
+from django.db.models import DateTimeField, FloatField, Func, IntegerField
 
 
 @dataclass(frozen=True)
@@ -22,6 +22,8 @@ class Dialect:
     """The number of the interval that a time lies in, counted from the epoch. ``{step}`` is its length in seconds."""
     size: str
     """The bytes of a column."""
+    in_doubt_since: str
+    """``started_at`` of the last of the steps, if it is a call without an answer that may have been executed."""
     add_counts: str
     """A statement that adds counts to the table. Its parameters are a list for each column, or one JSON document."""
 
@@ -32,6 +34,8 @@ INSERT INTO idempotency_outcome_count (minute, endpoint, outcome, n)
 ON CONFLICT (minute, endpoint, outcome) DO UPDATE SET n = idempotency_outcome_count.n + excluded.n
 """
 
+_LAST_STEP = "json_extract({0}, concat('$[', greatest(json_length({0}), 1) - 1, ']'))"
+
 DIALECTS = {
     "postgresql": Dialect(
         now="statement_timestamp()",
@@ -41,6 +45,9 @@ DIALECTS = {
         interval="(date_part('epoch', {})::bigint / {step})",
         # As stored, which PostgreSQL knows without reading the value.
         size="pg_column_size({})",
+        in_doubt_since="""jsonb_path_query_first(
+            {}, '$[last] ? (@.done == false && !(@.not_executed == @.sends)).started_at ? (@ > 0)'
+        )::float8""",
         add_counts=_ADD_COUNTS.format(
             lines="SELECT * FROM unnest(%s::timestamptz[], %s::text[], %s::text[], %s::bigint[])"
         ),
@@ -51,6 +58,10 @@ DIALECTS = {
         seconds="(julianday({}) * 86400)",
         interval="(CAST(strftime('%%s', {}) AS integer) / {step})",
         size="length(CAST({} AS blob))",
+        in_doubt_since="""CASE
+            WHEN json_extract({0}, '$[#-1].not_executed') = json_extract({0}, '$[#-1].sends') THEN NULL
+            WHEN NOT json_extract({0}, '$[#-1].done') THEN json_extract({0}, '$[#-1].started_at')
+        END""",
         # One JSON document, since SQLite limits the number of parameters. Without WHERE, it reads ON as part of a join.
         add_counts=_ADD_COUNTS.format(
             lines="SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), json_extract(value, '$[2]'),"
@@ -64,6 +75,10 @@ DIALECTS = {
         seconds="(timestampdiff(MICROSECOND, '1970-01-01', {}) * 1e-6)",
         interval="(timestampdiff(SECOND, '1970-01-01', {}) DIV {step})",
         size="octet_length({})",
+        in_doubt_since=f"""CASE
+            WHEN json_value({_LAST_STEP}, '$.not_executed') = json_value({_LAST_STEP}, '$.sends') THEN NULL
+            WHEN json_contains({_LAST_STEP}, 'false', '$.done') THEN json_value({_LAST_STEP}, '$.started_at') + 0e0
+        END""",
         add_counts="""
 INSERT INTO idempotency_outcome_count (minute, endpoint, outcome, n)
 SELECT * FROM JSON_TABLE(%s, '$[*]' COLUMNS (
@@ -110,3 +125,8 @@ class Size(_DialectFunc):
 class Interval(_DialectFunc):
     output_field = IntegerField()
     dialect_field = "interval"
+
+
+class InDoubtSince(_DialectFunc):
+    output_field = FloatField()
+    dialect_field = "in_doubt_since"

@@ -152,3 +152,29 @@ tests:
       - expr: count by (alertname, endpoint, database) (ALERTS{alertname="IdempotencyNeverReplayed", alertstate="firing"})
         eval_time: 120m
         exp_samples: [{labels: '{alertname="IdempotencyNeverReplayed", endpoint="lost"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: django_idempotency_unfinished_waiting{database="default", operation="pay", system="bank", cause="no_answer", instance="a"}
+        values: 0x9 500x60
+      - series: django_idempotency_unfinished_resend_seconds{database="default", operation="pay", system="bank", cause="no_answer", instance="a"}
+        values: 9000-60x70
+      - series: django_idempotency_unfinished_oldest_seconds{database="default", operation="pay", system="bank", cause="no_answer", instance="a"}
+        values: 0+60x70
+      # Two exporters report the same keys.
+      - series: django_idempotency_unfinished_waiting{database="default", operation="pay", system="mail", cause="no_answer", instance="a"}
+        values: 15x70
+      - series: django_idempotency_unfinished_waiting{database="default", operation="pay", system="mail", cause="no_answer", instance="b"}
+        values: 15x70
+    promql_expr_test:
+      - expr: count by (alertname, system) (ALERTS{alertname="IdempotencyWaitingForSystem", alertstate="firing"})
+        eval_time: 19m
+        exp_samples: []
+      - expr: count by (alertname, system) (ALERTS{alertname="IdempotencyWaitingForSystem", alertstate="firing"})
+        eval_time: 21m
+        exp_samples: [{labels: '{alertname="IdempotencyWaitingForSystem", system="bank"}', value: 1}]
+      - expr: count by (alertname, system) (ALERTS{alertname="IdempotencyResendingEnds", alertstate="firing"})
+        eval_time: 35m
+        exp_samples: []
+      - expr: count by (alertname, system) (ALERTS{alertname="IdempotencyResendingEnds", alertstate="firing"})
+        eval_time: 37m
+        exp_samples: [{labels: '{alertname="IdempotencyResendingEnds", system="bank"}', value: 1}]

@@ -18,6 +18,39 @@ groups:
             until somebody has decided. `status` and the check W053 report the same.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyneedsreview
 
+      - alert: IdempotencyWaitingForSystem
+        expr: |
+          sum by (database, system) (
+            max by (database, operation, system, cause) (
+              django_idempotency_unfinished_waiting{cause=~"no_answer|not_executed"}
+            )
+          ) >= 20
+        for: 10m
+        labels:
+          severity: page
+        annotations:
+          summary: '{{ $value }} requests on {{ $labels.database }} are waiting for {{ or $labels.system "another system" }}'
+          why: >-
+            Single time-outs resolve themselves within minutes. Twenty keys for ten minutes suggest an outage. Raise the
+            number if that many wait on an ordinary day.
+          runbook_url: https://docs.example.com/how-to/alerts.html#idempotencywaitingforsystem
+
+      - alert: IdempotencyResendingEnds
+        expr: |
+          min by (database, operation, system) (
+            django_idempotency_unfinished_resend_seconds < 2 * 3600
+              and django_idempotency_unfinished_waiting > 0
+              and django_idempotency_unfinished_oldest_seconds > 600
+          )
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "A call of {{ $labels.operation }} can be sent again for only {{ $value | humanizeDuration }}"
+          why: >-
+            After that, a person may have to decide each key. Two hours leave time to reach the other system's operators.
+          runbook_url: https://docs.example.com/how-to/alerts.html#idempotencyresendingends
+
       - alert: IdempotencyHeld
         expr: django_idempotency_held > 0
         for: 30m

@@ -22,7 +22,8 @@ from ...retention.partitions import list_partitions
 from ...retention.removal import trusted_now
 from ...retention.rules import PlannedAction, plan_actions
 from ...storage import store_for
-from ...storage.ages import claims_in_flight, needs_review, with_ages
+from ...storage.ages import needs_review, with_ages
+from ...storage.causes import unfinished_keys
 from ...storage.dialects import Interval, Size
 from ...storage.transaction_state import time_limit
 from .series import ANSWERED, Range, Series, build_series
@@ -36,7 +37,7 @@ PATIENCE = 0.2
 
 def list_undecided(alias: str, at_most: int) -> list[Any]:
     """Return the claims that only a person can decide, the oldest first."""
-    claims = claims_in_flight(alias).filter(needs_review())
+    claims = unfinished_keys(alias).filter(needs_review())
     return list(with_ages(claims).order_by("claimed_at", "pk")[:at_most])
 
 

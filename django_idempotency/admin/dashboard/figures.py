@@ -10,6 +10,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import compress
 from operator import itemgetter
 from typing import Any
@@ -39,19 +40,7 @@ def draw_endpoint(number: int, series: Series, begins: Sequence[str], claims: Cl
     :param number: makes the ids of its elements unique on the page.
     :param begins: when the interval of each bar begins.
     """
-
-    def chart(name: str, title: str, headline: str, values: Sequence[float | None], form: Callable[[Any], str]) -> Any:
-        top = round_up(max(filter(None, values), default=0))
-        return {
-            "id": f"{name}-{number}",
-            "title": title,
-            "headline": headline,
-            "description": _describe(values, begins, form),
-            "path": draw_bars(values, top),
-            "top": form(top),
-            "begins": begins[0],
-        }
-
+    chart = partial(draw_chart, number=number, begins=begins)
     requests = sum(series.requests)
     oldest = format_duration(claims.oldest) if claims else _("nothing in flight")
     conflicts, mismatches = format_number(sum(series.conflicts)), format_number(sum(series.mismatches))
@@ -66,6 +55,28 @@ def draw_endpoint(number: int, series: Series, begins: Sequence[str], claims: Cl
             chart("oldest", _("Oldest in flight"), oldest, series.oldest, _format_seconds),
         ],
         "rows": _endpoint_rows(series, begins),
+    }
+
+
+def draw_chart(
+    name: str,
+    title: str,
+    headline: str,
+    values: Sequence[float | None],
+    form: Callable[[Any], str],
+    *,
+    number: int,
+    begins: Sequence[str],
+) -> dict[str, Any]:
+    top = round_up(max(filter(None, values), default=0))
+    return {
+        "id": f"{name}-{number}",
+        "title": title,
+        "headline": headline,
+        "description": _describe(values, begins, form),
+        "path": draw_bars(values, top),
+        "top": form(top),
+        "begins": begins[0],
     }
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone as timezones
 from functools import partial
@@ -20,18 +21,24 @@ from ...conf import current
 from ...monitoring import history
 from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
+from ...monitoring.incident import Group, group_unfinished
+from ...monitoring.trend import find_trend
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
+from ...recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
 from ...storage.transaction_state import time_limit
 from ..base import CLAIM_STATES, KeyPages, database_of, databases_of
 from . import data, figures
 from .figures import format_number
-from .series import DEFAULT, RANGES
+from .series import DEFAULT, RANGES, Range, find_peaks
 
 CHARTS_AT_ONCE = 8
 """How many endpoints have charts, unless the user chooses one."""
 
 CLAIMS_AT_ONCE = 10
 """How many claims that need a decision are listed. The others are behind a link."""
+
+HEADLINES_AT_ONCE = 3
+"""The table below them has all."""
 
 
 class DashboardPages(KeyPages):
@@ -47,6 +54,7 @@ class DashboardPages(KeyPages):
             "outbox_url": address("outbox"),
             "store_url": address("store"),
             **self._describe_attention(alias, claims),
+            **_describe_unfinished(alias, address),
             **_describe_requests(request, alias, claims, address),
             "signs": find_signs(alias) if "signs" in request.GET else None,
             "search_url": address("dashboard", signs="records"),
@@ -105,6 +113,45 @@ class DashboardPages(KeyPages):
         }
 
 
+def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, Any]:
+    """Return what keys wait for, and how their number has changed."""
+    groups = group_unfinished(alias)
+    waiting = count_waiting(groups)
+    context: dict[str, Any] = {
+        "headlines": write_headlines(groups)[:HEADLINES_AT_ONCE],
+        "columns": name_columns(),
+        "groups": [(describe_group(group), address("changelist", **_select(group))) for group in groups],
+    }
+    now = time.time()
+    readings = history.read_waiting(alias, since=timedelta(days=1))
+    if waiting and current().COUNTS:
+        context["trend"] = describe_trend(find_trend(readings, waiting, now=now))
+    if any(readings.values()):
+        readings[int(now // 60)] = waiting
+        context["backlog_charts"] = [_draw_backlog(RANGES[slug], readings, now) for slug in ("1h", "24h")]
+    return context
+
+
+def _select(group: Group) -> dict[str, str]:
+    """Return the filters of the list that show this group."""
+    return {"operation": group.operation, "system": group.system, "cause": group.cause.value}
+
+
+def _draw_backlog(shown: Range, readings: Mapping[int, int], now: float) -> dict[str, Any]:
+    peaks = find_peaks(shown, readings, now)
+    title = _("Most waiting in %s") % shown.title
+    headline = format_number(max(peaks))
+    begins = _label_bars(shown, now)
+    return figures.draw_chart("waiting", title, headline, peaks, format_number, number=shown.step, begins=begins)
+
+
+def _label_bars(shown: Range, now: float) -> list[str]:
+    return [
+        date_format(timezone.localtime(datetime.fromtimestamp(begin, timezones.utc)), "SHORT_DATETIME_FORMAT")
+        for begin in shown.begins(now)
+    ]
+
+
 def _describe_last_sweep(alias: str) -> str:
     ago = None
     with suppress(history.CountsUnavailable):
@@ -123,10 +170,7 @@ def _describe_requests(
         return {"range_title": shown.title, "silent": current().DATABASES[0]}
     chosen = [each for each in found if each.endpoint == request.GET.get("endpoint")]
     in_flight = {each.endpoint: each for each in claims}
-    begins = [
-        date_format(timezone.localtime(datetime.fromtimestamp(begin, timezones.utc)), "SHORT_DATETIME_FORMAT")
-        for begin in shown.begins(now.timestamp())
-    ]
+    begins = _label_bars(shown, now.timestamp())
     stays = {"endpoint": request.GET["endpoint"]} if request.GET.get("endpoint") else {}
     return {
         "endpoints": [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -104,3 +104,17 @@ def build_series(
         for endpoint in {*(endpoint for endpoint, _ in tables), *ages}
     ]
     return sorted(every, key=lambda each: (-sum(each.requests), each.endpoint))
+
+
+def find_peaks(shown: Range, readings: Mapping[int, int], now: float) -> list[int]:
+    """Return the highest reading of each bar.
+
+    :param readings: by the minute since the epoch.
+    """
+    peaks = [0] * shown.bars
+    first = shown.begins(now)[0]
+    for minute, value in readings.items():
+        bar = (minute * _MINUTE - first) // shown.step
+        if 0 <= bar < shown.bars:
+            peaks[bar] = max(peaks[bar], value)
+    return peaks

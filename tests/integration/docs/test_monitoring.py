@@ -17,7 +17,7 @@ from tests.support.walkthrough import REPOSITORY
 
 FOLDER = REPOSITORY / "docs/monitoring"
 MANUAL = "https://docs.example.com/how-to/alerts.html"
-LABELS = {"endpoint", "outcome", "database", "le"}
+LABELS = {"endpoint", "outcome", "database", "le", "operation", "system", "cause"}
 
 pytestmark = pytest.mark.full
 

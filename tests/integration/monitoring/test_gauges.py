@@ -65,7 +65,7 @@ def test_stuck_is_only_what_a_sweeper_could_take_up_now(empty):
     assert stale_claims(empty.alias, longer_than=timedelta(0))[0] == found.stale, "as the check counts"
 
 
-def test_status_and_the_dashboard_count_each_claim_in_one_state(empty, settings):
+def test_the_dashboard_counts_each_claim_in_one_state_and_status_names_the_overlap(empty, settings):
     settings.IDEMPOTENCY = {"DATABASES": (empty.alias,)}
     stale, held, undecided = (empty.lapsed(new_claim()) for _ in range(3))
     for claim in (stale, held):
@@ -75,7 +75,7 @@ def test_status_and_the_dashboard_count_each_claim_in_one_state(empty, settings)
     (shown,) = count_claims(empty.alias)
     assert (shown.held, shown.stale, shown.needs_review) == (1, 1, 1)
     printed, _ = command("status")
-    assert "held 1 stale 1 needs review 1" in " ".join(printed.split())
+    assert "held 1 stale 2, including 1 held needs review 1" in " ".join(printed.split())
 
 
 @on_both_stores

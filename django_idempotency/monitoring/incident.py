@@ -1,0 +1,85 @@
+"""The unfinished keys by operation, system and cause. ``status``, the dashboard and Prometheus all show these."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from django.db import connections
+from django.db.models import Count, Min, Q
+
+from ..core.causes import Cause
+from ..recovery.loading import load_operations
+from ..storage import store_for
+from ..storage.ages import is_stale, needs_review, span
+from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys
+from ..storage.dialects import InDoubtSince, Now
+from ..storage.transaction_state import time_limit
+from .history import age_of_oldest, is_waiting
+
+
+@dataclass(frozen=True)
+class Group:
+    """The unfinished keys that have the same operation, system and cause. The first two can be empty."""
+
+    operation: str
+    system: str
+    cause: Cause
+    total: int
+    waiting: int
+    """How many a retry or a sweeper will finish, now or later."""
+    due: int
+    """How many a sweeper may take now."""
+    needs_review: int
+    oldest: timedelta
+    oldest_waiting: timedelta | None
+    resend_left: timedelta | None
+    """The time until the first call can no longer be sent again, or less than zero. None if time does not decide."""
+
+
+def group_unfinished(alias: str) -> list[Group]:
+    """Return the groups, the largest first. This reads each unfinished key once."""
+    groups = unfinished_keys(alias).values("operation", system=system_of_claim(), cause=cause_of_claim())
+    measured = groups.annotate(
+        total=Count("*"),
+        waiting=Count("pk", filter=is_waiting()),
+        due=Count("pk", filter=Q(is_stale())),
+        needs_review=Count("pk", filter=needs_review()),
+        oldest=age_of_oldest(),
+        oldest_waiting=span(Now(), Min("claimed_at", filter=is_waiting())),
+        first_sent=Min(InDoubtSince("steps")),
+    )
+    with time_limit(alias):
+        _avoid_sorting(alias)
+        rows = list(measured)
+    now = store_for(alias).now()
+    found = [_build_group(row, now) for row in rows]
+    return sorted(found, key=lambda group: (-group.total, group.operation, group.system, group.cause))
+
+
+def _avoid_sorting(alias: str) -> None:
+    """PostgreSQL expects a group for each key. It would sort them all on disk, and compile the query first."""
+    if connections[alias].vendor == "postgresql":
+        with connections[alias].cursor() as cursor:
+            cursor.execute("SELECT set_config('enable_sort', 'off', true), set_config('jit', 'off', true)")
+
+
+def _build_group(row: Any, now: float) -> Group:
+    row["operation"] = row["operation"] or ""
+    row["cause"] = Cause(row["cause"])
+    first_sent = row.pop("first_sent")
+    resend_left = None
+    if first_sent is not None:
+        resend_left = _find_resend_left(row["operation"], row["system"], age=abs(now - first_sent))
+    return Group(**row, resend_left=resend_left)
+
+
+def _find_resend_left(operation: str, system: str, *, age: float) -> timedelta | None:
+    definition = load_operations().get(operation)
+    if definition is None:
+        return None
+    options = definition.systems.get(system or None)
+    if options is None or not options.takes_keys:
+        return None
+    return options.last_resend - timedelta(seconds=age)

@@ -1,0 +1,110 @@
+"""Describe the unfinished keys in the same words for ``status`` and the dashboard."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import timedelta
+
+from django.utils import timezone
+from django.utils.formats import number_format
+from django.utils.timesince import timesince
+from django.utils.translation import gettext as _, ngettext, pgettext
+
+from ..core.causes import WAITS_FOR_SYSTEM
+from ..monitoring.incident import Group
+from ..monitoring.trend import Trend
+from .display import CAUSE_LABELS, format_duration
+
+_LONGEST_ESTIMATE = timedelta(days=7)
+
+
+def write_headlines(groups: Sequence[Group]) -> list[str]:
+    """Return a line for each thing that keys wait for, the one with the most keys first."""
+    by_awaited: defaultdict[str, list[Group]] = defaultdict(list)
+    for group in groups:
+        if group.waiting:
+            by_awaited[_name_awaited(group)].append(group)
+    largest_first = sorted(by_awaited, key=lambda awaited: -count_waiting(by_awaited[awaited]))
+    return [_write_headline(awaited, by_awaited[awaited]) for awaited in largest_first]
+
+
+def count_waiting(groups: Sequence[Group]) -> int:
+    return sum(group.waiting for group in groups)
+
+
+def _name_awaited(group: Group) -> str:
+    """A system is named only if it is the cause. A key with changed code can have an open call too."""
+    if group.cause not in WAITS_FOR_SYSTEM:
+        return _("another attempt (%s)") % CAUSE_LABELS[group.cause]
+    return group.system or _("the system that %s calls") % group.operation
+
+
+def _write_headline(awaited: str, groups: Sequence[Group]) -> str:
+    number = count_waiting(groups)
+    oldest = max(group.oldest_waiting or timedelta(0) for group in groups)
+    return ngettext(
+        "%(number)s request has been waiting for %(awaited)s for %(age)s",
+        "%(number)s requests are waiting for %(awaited)s, the oldest for %(age)s",
+        number,
+    ) % {"number": _format_number(number), "awaited": awaited, "age": _spell_duration(oldest)}
+
+
+def describe_trend(trend: Trend | None) -> str:
+    if trend is None:
+        return _("It is not known whether the backlog grows: no sweep has counted it in the last minutes.")
+    if not trend.per_minute:
+        return _("The backlog neither grows nor drains.")
+    rate = _format_number(max(1, round(abs(trend.per_minute))))
+    if trend.time_left is None:
+        return _("The backlog grows by about %s a minute.") % rate
+    if trend.time_left > _LONGEST_ESTIMATE:
+        return _("The backlog hardly drains.")
+    left = _spell_duration(max(trend.time_left, timedelta(minutes=1)))
+    return _("The backlog drains by about %(rate)s a minute. Time left: about %(left)s.") % {"rate": rate, "left": left}
+
+
+def name_columns() -> list[str]:
+    return [
+        pgettext("idempotency", "operation"),
+        pgettext("idempotency", "system"),
+        pgettext("idempotency", "cause"),
+        pgettext("idempotency", "keys"),
+        pgettext("idempotency", "due"),
+        _("to decide"),
+        pgettext("idempotency", "oldest"),
+        _("resending ends"),
+    ]
+
+
+def describe_group(group: Group) -> list[str]:
+    """Return a text for each column."""
+    return [
+        group.operation or "-",
+        group.system or "-",
+        str(CAUSE_LABELS[group.cause]),
+        _format_number(group.total),
+        _format_number(group.due),
+        _format_number(group.needs_review),
+        format_duration(group.oldest),
+        _describe_deadline(group.resend_left),
+    ]
+
+
+def _describe_deadline(left: timedelta | None) -> str:
+    if left is None:
+        return "-"
+    if left <= timedelta(0):
+        return _("%s ago") % format_duration(-left)
+    return _("in %s") % format_duration(left)
+
+
+def _format_number(number: int) -> str:
+    return number_format(number, force_grouping=True)
+
+
+def _spell_duration(duration: timedelta) -> str:
+    if duration < timedelta(minutes=1):
+        return _("less than a minute")
+    now = timezone.now()
+    return timesince(now - duration, now).replace("\N{NO-BREAK SPACE}", " ")

@@ -1,0 +1,95 @@
+"""How long status, a scrape and the pages of the admin take beside many unfinished keys, on PostgreSQL."""
+
+import argparse
+import logging
+import time
+from contextlib import suppress
+from functools import partial
+from io import StringIO
+from statistics import median
+
+from django.core.management import CommandError, call_command
+from django.db import connection
+
+from .command import run
+from .report import table
+from .screens import LIST, _database, _of_database
+
+
+def fill(number):
+    """Return one of so many payments that wait for a bank."""
+    from tests.support.backlogs import copy_claim
+    from tests.support.incidents import leave_waiting, record_backlog
+
+    logging.disable(logging.ERROR)
+    key = leave_waiting(1, sweeps=2)
+    copy_claim("default", key.id, key.steps[-1]["key"], number - 1)
+    record_backlog(*range(0, number, max(1, number // 60)))
+    with connection.cursor() as cursor:
+        cursor.execute("VACUUM ANALYZE idempotency_key_in_flight")
+        cursor.execute("SET max_parallel_workers_per_gather = 0")  # Their processor time would not be counted.
+    return key
+
+
+def run_status():
+    out = StringIO()
+    with suppress(CommandError):
+        call_command("idempotency", "status", stdout=out)
+    return "waiting for bank" in out.getvalue()
+
+
+def scrape():
+    from prometheus_client import generate_latest
+
+    from django_idempotency.monitoring.prometheus import registry
+
+    return b'system="bank"' in generate_latest(registry())
+
+
+def list_pages(key):
+    from django.contrib.auth.models import User
+    from django.test import Client
+
+    client = Client(SERVER_NAME="127.0.0.1")
+    client.force_login(User.objects.create_superuser("root"))
+    client.get("/admin/")  # This loads what all pages need.
+
+    def get(path):
+        return client.get(LIST + path, follow=True).status_code == 200
+
+    paths = {
+        "dashboard": "dashboard/",
+        "partitions and storage": "store/",
+        "unsent tasks": "outbox/",
+        "list": "",
+        "list, by state": "?state=held",
+        "list, by cause": "?operation=incident.pay&system=bank&cause=no_answer",
+        "one key": f"{key.id}/change/",
+        "search for a derived key": f"find/?key={key.steps[-1]['key']}",
+    }
+    return {name: partial(get, path) for name, path in paths.items()}
+
+
+def measure(act):
+    """Return the seconds by the clock, and those of the processor in this process and the database together."""
+    clock = time.perf_counter()
+    processor = time.process_time() + _of_database()
+    if not act():
+        raise RuntimeError(f"{act} has failed.")
+    return time.perf_counter() - clock, time.process_time() + _of_database() - processor
+
+
+def report(options):
+    key = fill(options.keys)
+    rows = []
+    for name, act in {"`status`": run_status, "a scrape": scrape, **list_pages(key)}.items():
+        clock, processor = zip(*(measure(act) for _ in range(options.rounds)), strict=True)
+        rows.append((name, f"{median(clock):.2f}", f"{median(processor):.2f}"))
+    yield from table((f"beside {options.keys:,} unfinished keys", "s", "processor time, s"), rows)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(prog="python -m tests.bench.incident", description=__doc__)
+    parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each, of which the median counts")
+    run(parser, report, durable=False, settings="example_project.settings", within=_database)
