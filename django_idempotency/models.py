@@ -13,7 +13,7 @@ from .core.request_outcomes import ENDPOINT_LENGTH
 from .core.states import State
 
 
-class _ReasonField(models.TextField):  # type: ignore[type-arg]
+class _ReasonField(models.TextField):
     """Keeps the cause in front of a reason, and out of the text that programs and people read."""
 
     def from_db_value(self, value: str | None, _expression: Any, _connection: Any) -> Reason | None:
@@ -23,7 +23,7 @@ class _ReasonField(models.TextField):  # type: ignore[type-arg]
         return write_reason(super().get_prep_value(value))
 
     def value_to_string(self, obj: models.Model) -> str:
-        return write_reason(self.value_from_object(obj))
+        return write_reason(getattr(obj, self.attname))
 
     def deconstruct(self) -> Any:
         """To migrations, it is the text column that it has always been."""
