@@ -47,6 +47,8 @@ if TYPE_CHECKING:
 else:
     _Paginator = Paginator
 
+_COLUMNS_OF_UNFINISHED = ("operation", "system_now", "cause_now")
+
 
 class KeyList(ChangeList):
     @property
@@ -91,7 +93,7 @@ class LimitedPaginator(_Paginator):
 
 @admin.register(IdempotencyKey)
 class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages, SingleKeyPages):
-    list_display = ("state_now", "age", "request", "caller", "operation", "system_now", "cause_now", "attempts")
+    list_display = ("state_now", "age", "request", "caller", "attempts", *_COLUMNS_OF_UNFINISHED)
     list_display_links = ("request",)
     list_filter = FILTERS
     list_per_page = 100
@@ -170,7 +172,7 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
     def get_list_display(self, request: HttpRequest) -> Any:
         columns = super().get_list_display(request)
         if lists_sealed(request):
-            return [name for name in columns if name not in ("system_now", "cause_now")]
+            return [name for name in columns if name not in _COLUMNS_OF_UNFINISHED]
         return columns
 
     def get_paginator(self, request: HttpRequest, queryset: Any, per_page: int, *args: Any, **kwargs: Any) -> Any:

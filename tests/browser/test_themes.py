@@ -13,10 +13,12 @@ from django_idempotency.core.causes import Cause
 from tests.integration.admin.test_actions import staff
 from tests.support.backlogs import copy_claim
 from tests.support.browser import browsing
-from tests.support.commits import delete_everything
+from tests.support.fixtures import committed, quick_flush
 from tests.support.reviews import ids_in_review, in_review
 from tests.support.servers import served
 from tests.support.waiting import eventually
+
+__all__ = ["committed", "quick_flush"]
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 
@@ -27,14 +29,13 @@ def theme(request):
 
 
 @pytest.fixture
-def browser(theme, django_db_setup, django_db_blocker, tmp_path):
+def browser(theme, committed, tmp_path):
     if connection.vendor != "postgresql":
         pytest.skip("a browser and a server need a database that both can use at once")
     environment = {"DJANGO_SETTINGS_MODULE": "tests.support.theme_settings", "ADMIN_THEME": theme}
-    with django_db_blocker.unblock(), served(environment, workers=1) as api, browsing(api.url, tmp_path) as browser:
+    with served(environment, workers=1) as api, browsing(api.url, tmp_path) as browser:
         browser.log_in(staff("view", "change", "release").cookies[settings.SESSION_COOKIE_NAME].value)
         yield browser
-        delete_everything()
 
 
 def keep_picture(browser, theme, page):
