@@ -52,6 +52,10 @@ PLAIN = "storage/new_connections.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
+    "lease of a resumed key": (
+        Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
+    ),
     "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_tag", "needs_check=False"),),
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 else:
     _Paginator = Paginator
 
-_COLUMNS_OF_UNFINISHED = ("operation", "system_now", "cause_now")
+_COLUMNS_OF_UNFINISHED = ("cause_now", "system_now", "operation")
 
 
 class KeyList(ChangeList):
@@ -93,7 +93,7 @@ class LimitedPaginator(_Paginator):
 
 @admin.register(IdempotencyKey)
 class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages, SingleKeyPages):
-    list_display = ("state_now", "age", "request", "caller", "attempts", *_COLUMNS_OF_UNFINISHED)
+    list_display = ("state_now", "age", "request", "caller", *_COLUMNS_OF_UNFINISHED, "attempts")
     list_display_links = ("request",)
     list_filter = FILTERS
     list_per_page = 100

@@ -68,7 +68,7 @@ class TestList:
         sealed()
         page = viewer.get(LIST)
         assert ids(page) == [late.pk, mine.pk]
-        assert columns(page)[:5] == ["worker gone", "5 min", "Pay", "user 5", "3"]
+        assert columns(page)[:8] == ["worker gone", "5 min", "Pay", "user 5", "worker gone", "-", "-", "3"]
 
     def test_it_does_not_say_that_there_are_no_keys_if_all_are_answered(self, viewer):
         sealed()
