@@ -31,14 +31,18 @@ _RUNS = (RequestOutcome.NEW, RequestOutcome.TAKEOVER)
 _FAILURES = (RequestOutcome.UNAVAILABLE, RequestOutcome.FENCED, RequestOutcome.HELD)
 
 
-def failing_keys(alias: str) -> Iterator[CheckMessage]:
+def has_failed_repeatedly() -> Q:
     # A request has failed before the first sweep.
     repeated = Q(attempts__gte=_REPEATEDLY) | Q(sweeps__gte=_REPEATEDLY - 1)
-    claims = unfinished_keys(alias).filter(repeated).exclude(needs_review())
+    return repeated & ~needs_review()
+
+
+def failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
+    claims = unfinished_keys(alias).filter(has_failed_repeatedly())
     if oldest := claims.order_by("claimed_at").values_list("pk", flat=True).first():
         yield found(
             "W070",
-            f"{number_of(claims.count(), 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
+            f"{number_of(number, 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
             f"manage.py idempotency show {oldest} says why, and what is done already, such as a charge. Mend the "
             "cause, and a retry or a sweeper finishes the rest.",
         )

@@ -8,13 +8,14 @@ import sys
 from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from django.core.checks import CheckMessage, Error, Warning as CheckWarning
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Count, Max, Min
+from django.db.models import Count, F, Max, Min, Q
+from django.db.models.lookups import GreaterThan
 
 from ..conf import current
 from ..core.open_calls import overdue
@@ -27,13 +28,13 @@ from ..recovery.loading import load_operations
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
-from ..storage.ages import claims_by_id, needs_review, span, stale_for, with_ages
+from ..storage.ages import claims_by_id, needs_review, span, stale_for
 from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog
 from .encryption import missing_encryption_keys
-from .failures import failing_endpoints, failing_keys
+from .failures import failing_endpoints, failing_keys, has_failed_repeatedly
 from .ids import found, short_id
 
 HEALTH = {
@@ -77,13 +78,16 @@ _SOME_DEAD, _NO_VACUUM = 10_000, timedelta(minutes=10)
 
 def health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterator[CheckMessage]:
     """Judge a database whose tables exist and can be read."""
-    yield from _sweeper(connection.alias)
-    yield from _reviews(connection.alias)
+    troubled = count_troubled(connection.alias)
+    yield from _sweeper(connection.alias, troubled.unswept, troubled.longest_stale)
+    if troubled.needs_review:
+        yield from _reviews(connection.alias, troubled.needs_review)
     yield from _unanswered_calls(connection.alias)
     yield from _unsent_tasks(connection.alias)
     if with_encryption:
         yield from missing_encryption_keys(connection.alias, is_thorough=_is_checking_deployment())
-    yield from failing_keys(connection.alias)
+    if troubled.failing:
+        yield from failing_keys(connection.alias, troubled.failing)
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
         yield from failing_endpoints()
     yield from _pruning(connection.alias)
@@ -119,9 +123,8 @@ def is_migrating() -> bool:
     return "migrate" in command and command.isidentifier()  # The module that gunicorn serves has a dot or a colon.
 
 
-def _sweeper(alias: str) -> Iterator[CheckMessage]:
+def _sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
     how = f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}."
-    number, longest = stale_claims(alias, longer_than=_NO_SWEEP)
     if number:
         yield found(
             "W050",
@@ -139,11 +142,23 @@ def _sweeper(alias: str) -> Iterator[CheckMessage]:
             yield found("W050", f"{since} on {alias!r}, and this project has operations.", how)
 
 
-def stale_claims(alias: str, *, longer_than: timedelta) -> tuple[int, timedelta]:
-    """Return how many claims have been stale for longer than that, and for how long the first of them."""
-    stale = unfinished_keys(alias).annotate(waits=stale_for()).filter(waits__gt=longer_than)
-    totals = stale.aggregate(number=Count("pk"), longest=Max("waits"))
-    return totals["number"], totals["longest"] or timedelta(0)
+class TroubledKeys(NamedTuple):
+    unswept: int
+    longest_stale: timedelta
+    needs_review: int
+    failing: int
+
+
+def count_troubled(alias: str, *, unswept_after: timedelta = _NO_SWEEP) -> TroubledKeys:
+    """Count for several checks at once, because each query reads all unfinished keys."""
+    totals = unfinished_keys(alias).aggregate(
+        unswept=Count("pk", filter=Q(GreaterThan(stale_for(), unswept_after))),
+        longest_stale=Max(stale_for()),
+        needs_review=Count("pk", filter=needs_review()),
+        failing=Count("pk", filter=has_failed_repeatedly()),
+    )
+    totals["longest_stale"] = totals["longest_stale"] or timedelta(0)
+    return TroubledKeys(**totals)
 
 
 def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
@@ -157,16 +172,16 @@ def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _reviews(alias: str) -> Iterator[CheckMessage]:
-    claims = unfinished_keys(alias).filter(needs_review())
-    oldest: Any = with_ages(claims).order_by("claimed_at").first()
+def _reviews(alias: str, number: int) -> Iterator[CheckMessage]:
+    claims = unfinished_keys(alias).filter(needs_review()).annotate(age=span(Now(), F("claimed_at")))
+    oldest: Any = claims.order_by("claimed_at").values_list("pk", "age", named=True).first()
     if oldest is not None:
         yield found(
             "W053",
-            f"{number_of(claims.count(), 'key')} on {alias!r} must be reviewed by a person. The oldest has been in "
+            f"{number_of(number, 'key')} on {alias!r} must be reviewed by a person. The oldest has been in "
             f"flight for {in_words(oldest.age)}: {oldest.pk}.",
             f"No sweeper takes it up again. manage.py idempotency show {oldest.pk} says why, and how to ask the other "
-            "system. Then decide in the admin.",
+            "system. Then decide in the admin. If you have fixed the cause, run manage.py idempotency resume.",
         )
 
 

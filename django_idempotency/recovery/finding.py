@@ -1,6 +1,6 @@
 """Find records by a key, a customer or both, without the scope that their ids are made of.
 
-Claims in flight are few, so one query finds them. No index holds the keys of sealed records. If the customer is known,
+One query finds the claims in flight with a key. No index holds the keys of sealed records. If the customer is known,
 the ids that the key can have are tried for each endpoint. Otherwise the records are searched chunk by chunk.
 """
 
@@ -28,13 +28,16 @@ from ..core.pasted import as_id, tidy
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
+from ..monitoring.accounting import looks_derived
 from ..retention import chunks
 from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
+from ..storage.backlog import find_by_open_call
 from ..storage.errors import sqlstate
 from ..storage.transaction_state import time_limit
 
 _MOST_USERS = 20
+_CLAIMS_AT_ONCE = 1000
 _CANCELLED = "57014"
 
 
@@ -97,14 +100,32 @@ class Search:
     @cached_property
     def _ids_with_call(self) -> set[UUID]:
         """The claims in flight with this derived key. That of a phase may have been sent as a reference."""
-        typed, namespace = set(map(str, self._typed_ids())), current().DERIVED_KEY_NAMESPACE or None
-        claims = claims_in_flight(self.alias).values_list("id", "scope", "key", "steps") if typed else ()
-        return {
-            number
-            for number, scope, key, steps in claims
-            for step in steps or ()
-            if (step.get("key") or derive_key(scope, key, str(step.get("name")), namespace=namespace)) in typed
-        }
+        typed = {each for each in self._typed_ids() if looks_derived(str(each))}
+        if not typed:
+            return set()
+        found: set[UUID] = set()
+        for derived_key in typed:
+            found.update(find_by_open_call(self.alias, derived_key))
+        return found or self._search_steps(set(map(str, typed)))
+
+    def _search_steps(self, derived_keys: set[str]) -> set[UUID]:
+        """Read the claims until one has such a key, or the time is over. Only open calls are in an index."""
+        namespace = current().DERIVED_KEY_NAMESPACE or None
+        claims = claims_in_flight(self.alias).order_by("id").values_list("id", "scope", "key", "steps")
+        rest = claims
+        while True:
+            chunk = list(rest[:_CLAIMS_AT_ONCE])
+            for pk, scope, key, steps in chunk:
+                for step in steps or ():
+                    derived_key = step.get("key") or derive_key(scope, key, str(step.get("name")), namespace=namespace)
+                    if derived_key in derived_keys:
+                        return {pk}
+            if len(chunk) < _CLAIMS_AT_ONCE:
+                return set()
+            if self.deadline is not None and time.monotonic() > self.deadline:
+                self.is_cut_short = True
+                return set()
+            rest = claims.filter(id__gt=chunk[-1][0])
 
     def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
         return records.filter(key__in=self.keys) if self.keys else records

@@ -44,9 +44,11 @@ def system_of_claim() -> Func:
 
 
 _SYSTEM = {
-    "postgresql": """coalesce(
-        jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system', ''
-    )""",
+    # It is nearly always the last step, which is several times faster to read.
+    "postgresql": """coalesce(CASE
+        WHEN %(expressions)s -> -1 ->> 'done' = 'false' THEN %(expressions)s -> -1 ->> 'system'
+        ELSE jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system'
+    END, '')""",
     # The virtual column of backlog_indexes.
     "mysql": "CASE WHEN left(waits_for, 7) = 'system:' THEN substr(waits_for, 8) ELSE '' END",
     "sqlite": """coalesce((

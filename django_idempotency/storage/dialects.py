@@ -45,9 +45,10 @@ DIALECTS = {
         interval="(date_part('epoch', {})::bigint / {step})",
         # As stored, which PostgreSQL knows without reading the value.
         size="pg_column_size({})",
-        in_doubt_since="""jsonb_path_query_first(
-            {}, '$[last] ? (@.done == false && !(@.not_executed == @.sends)).started_at ? (@ > 0)'
-        )::float8""",
+        in_doubt_since="""CASE
+            WHEN {0} -> -1 -> 'not_executed' = {0} -> -1 -> 'sends' THEN NULL
+            WHEN {0} -> -1 ->> 'done' = 'false' THEN ({0} -> -1 ->> 'started_at')::float8
+        END""",
         add_counts=_ADD_COUNTS.format(
             lines="SELECT * FROM unnest(%s::timestamptz[], %s::text[], %s::text[], %s::bigint[])"
         ),

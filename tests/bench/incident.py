@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from io import StringIO
 from statistics import median
+from uuid import uuid4
 
 from django.core.management import CommandError, call_command
 from django.db import connection
@@ -27,7 +28,6 @@ def fill(number):
     record_backlog(*range(0, number, max(1, number // 60)))
     with connection.cursor() as cursor:
         cursor.execute("VACUUM ANALYZE idempotency_key_in_flight")
-        cursor.execute("SET max_parallel_workers_per_gather = 0")  # Their processor time would not be counted.
     return key
 
 
@@ -65,26 +65,34 @@ def list_pages(key):
         "list, by state": "?state=held",
         "list, by cause": "?operation=incident.pay&system=bank&cause=no_answer",
         "one key": f"{key.id}/change/",
+        "search for a client's key": f"find/?key={uuid4()}",
         "search for a derived key": f"find/?key={key.steps[-1]['key']}",
     }
     return {name: partial(get, path) for name, path in paths.items()}
 
 
-def measure(act):
-    """Return the seconds by the clock, and those of the processor in this process and the database together."""
-    clock = time.perf_counter()
-    processor = time.process_time() + _of_database()
+def measure(act, clock=time.perf_counter):
+    began = clock()
     if not act():
         raise RuntimeError(f"{act} has failed.")
-    return time.perf_counter() - clock, time.process_time() + _of_database() - processor
+    return clock() - began
+
+
+def measure_processor(act):
+    """Return the processor time of this process and the database. That of parallel workers would not be counted."""
+    with connection.cursor() as cursor:
+        cursor.execute("SET max_parallel_workers_per_gather = 0")
+        seconds = measure(act, lambda: time.process_time() + _of_database())
+        cursor.execute("RESET max_parallel_workers_per_gather")
+    return seconds
 
 
 def report(options):
     key = fill(options.keys)
     rows = []
     for name, act in {"`status`": run_status, "a scrape": scrape, **list_pages(key)}.items():
-        clock, processor = zip(*(measure(act) for _ in range(options.rounds)), strict=True)
-        rows.append((name, f"{median(clock):.2f}", f"{median(processor):.2f}"))
+        seconds = median(measure(act) for _ in range(options.rounds))
+        rows.append((name, f"{seconds:.2f}", f"{measure_processor(act):.2f}"))
     yield from table((f"beside {options.keys:,} unfinished keys", "s", "processor time, s"), rows)
 
 

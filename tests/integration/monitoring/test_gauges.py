@@ -9,7 +9,7 @@ from django.db import OperationalError, connections
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from django_idempotency.checks.health import stale_claims
+from django_idempotency.checks.health import count_troubled
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring.gauges import Gauges, count_claims, gauges
 from django_idempotency.storage.backlog import list_due
@@ -62,7 +62,7 @@ def test_stuck_is_only_what_a_sweeper_could_take_up_now(empty):
     assert (found.in_flight, found.held, found.stale) == (4, 4, 2)
     assert len(list_due(empty.alias, limit=10)) == found.stale
     assert found.needs_review == 1
-    assert stale_claims(empty.alias, longer_than=timedelta(0))[0] == found.stale, "as the check counts"
+    assert count_troubled(empty.alias, unswept_after=timedelta(0)).unswept == found.stale, "as the check counts"
 
 
 def test_the_dashboard_counts_each_claim_in_one_state_and_status_names_the_overlap(empty, settings):

@@ -12,11 +12,13 @@ from django.utils import timezone
 
 from django_idempotency.checks.names import vanished_names
 from django_idempotency.core.causes import Cause, Reason
+from django_idempotency.core.derivation import derive_key
 from django_idempotency.models import IdempotencyKey, OldestInFlight
 from django_idempotency.monitoring import history, prometheus
 from django_idempotency.monitoring.incident import group_unfinished
 from django_idempotency.monitoring.trend import Trend, find_trend
 from django_idempotency.operations import NotExecuted
+from django_idempotency.recovery import finding
 from django_idempotency.recovery.slots import take_slot
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.signals import RequestOutcome, counted
@@ -182,3 +184,15 @@ def test_status_and_sweeps_work_before_the_history_has_its_column(lab, settings)
     document = read_document()
     assert (document["error"], len(document["headlines"])) == (None, 1)
     assert len(list(sweep(alias, limit=1))) == 1
+
+
+def test_a_search_in_a_backlog_finds_an_open_call_at_once_and_other_steps_while_it_has_time(db, monkeypatch):
+    monkeypatch.setattr(finding, "_CLAIMS_AT_ONCE", 1)
+    for _ in range(3):
+        leave_waiting(1)
+    last = IdempotencyKey.objects.latest("id")
+    assert finding.Search("default", [last.steps[-1]["key"]], deadline=0).find() == [last]
+    of_phase = derive_key(last.scope, last.key, "payment")
+    assert finding.Search("default", [of_phase]).find() == [last]
+    hurried = finding.Search("default", [of_phase], deadline=0)
+    assert (hurried.find(), hurried.is_cut_short) == ([], True)
