@@ -82,6 +82,14 @@ class UnfinishedPaginator(_Paginator):
     def num_pages(self) -> int:
         return max(1, ceil(min(self.count, AT_MOST) / self.per_page))
 
+    def page(self, number: Any) -> Any:
+        """Find the ids first. The database would compute the columns of all keys before it sorts them."""
+        keys: Any = self.object_list
+        page: Any = super().page(number)
+        ids = list(page.object_list.values_list("pk", flat=True))
+        page.object_list = keys.filter(pk__in=ids)
+        return page
+
 
 class LimitedPaginator(_Paginator):
     @cached_property

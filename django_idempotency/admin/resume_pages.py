@@ -80,7 +80,8 @@ class ResumePages(KeyPages):
             keys: Keys = self.get_changelist_instance(request).queryset
             if _selects_all(request):
                 return keys
-            return keys.filter(pk__in=request.POST.getlist(SELECTED_ROWS))
+            ids: list[str] = request.POST.getlist(SELECTED_ROWS)
+            return keys.filter(pk__in=ids)
         except (IncorrectLookupParameters, ValidationError) as error:
             raise BadRequest("The selection is not valid. Open the list of keys again.") from error
 

@@ -59,7 +59,7 @@ def ids(response):
 
 
 def columns(response):
-    return re.findall(r"<t[hd] class=\"field[^>]*>(?:<a[^>]*>)?([^<]*)", response.content.decode())
+    return re.findall(r"<t[hd] class=\"field[^>]*>(?:<(?:a|span)[^>]*>)?([^<]*)", response.content.decode())
 
 
 class TestList:
