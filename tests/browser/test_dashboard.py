@@ -224,7 +224,8 @@ def test_it_speaks_german(browser):
     browser.open(PAGE)
     assert browser.one("html").get_attribute("lang") == "de"
     assert [heading.text for heading in browser.all("#content h2")] == [
-        "1 Anfrage braucht eine Entscheidung", "Anfragen der letzten 24 Stunden", "Anzeichen fehlerhafter Clients",
+        "1 Anfrage braucht eine Entscheidung", "Offene Schlüssel", "Anfragen der letzten 24 Stunden",
+        "Anzeichen fehlerhafter Clients",
     ]  # fmt: skip
 
 

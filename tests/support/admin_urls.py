@@ -8,6 +8,8 @@ from django.urls import path, re_path
 
 from example_project.urls import urlpatterns as example
 
+from . import incidents  # noqa: F401 - the dashboard needs the options of its operation
+
 urlpatterns = [
     re_path(r"^static/(?P<path>.*)$", serve, {"insecure": True}),
     path("favicon.ico", lambda request: HttpResponse(status=204)),
