@@ -96,7 +96,7 @@ def test_an_operator_filters_200_keys_and_resumes_them_with_one_reason(browser, 
     assert "Resumed 200 keys." in browser.ask("return document.body.innerText")
     assert (ids_in_review(), LogEntry.objects.count()) == ({other.pk}, 200)
 
-    browser.follow(find_button(browser, ".idempotency-tool a"))
+    browser.follow(find_shown(browser, ".idempotency-tool a"))
     keep_picture(browser, theme, "dashboard")
     browser.follow(find_button(browser, ".undecided a.button"))
     keep_picture(browser, theme, "key")
