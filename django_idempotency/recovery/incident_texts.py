@@ -36,7 +36,7 @@ def count_waiting(groups: Sequence[Group]) -> int:
 def _name_awaited(group: Group) -> str:
     """A system is named only if it is the cause. A key with changed code can have an open call too."""
     if group.cause not in WAITS_FOR_SYSTEM:
-        return _("another attempt (%s)") % CAUSE_LABELS[group.cause]
+        return _("another attempt (%s)") % str(CAUSE_LABELS[group.cause])
     return group.system or _("the system that %s calls") % group.operation
 
 

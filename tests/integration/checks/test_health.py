@@ -461,7 +461,7 @@ def test_what_is_in_flight_and_what_was_counted(swept, outside):
     out, _ = status()
     assert "  in flight         1, the oldest for " in out
     assert "  held              1\n" in out
-    assert "  stale             0\n" in out
+    assert "  stale             1, including 1 held\n" in out
     assert "  needs review      0\n" in out
     assert "  last sweep        " in out
     assert out.endswith(f"{ROUTE}:\n  last hour   new 7\n  last day    new 12, replayed 2\n")

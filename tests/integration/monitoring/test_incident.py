@@ -176,8 +176,9 @@ def test_the_trend_begins_where_the_backlog_last_turned(readings, expected):
 
 
 @pytest.mark.full
-def test_status_and_sweeps_work_before_the_history_has_its_column(lab, settings):
+def test_status_and_sweeps_work_before_the_history_has_its_column(lab, settings, request):
     alias = lab.session()
+    request.addfinalizer(lambda: call_command("migrate", "django_idempotency", database=alias, verbosity=0))
     settings.IDEMPOTENCY = {"DATABASES": (alias,)}
     call_command("migrate", "django_idempotency", "0006", database=alias, verbosity=0)
     records.stale(using=alias)

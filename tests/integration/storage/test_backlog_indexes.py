@@ -21,8 +21,8 @@ WHERE relnamespace = current_schema()::regnamespace AND starts_with(relname, 'id
 """
 
 
-def migrate(alias, target="0006", **options):
-    call_command("migrate", "django_idempotency", target, database=alias, verbosity=0, **options)
+def migrate(alias, *target, **options):
+    call_command("migrate", "django_idempotency", *target, database=alias, verbosity=0, **options)
 
 
 def validity(lab):
