@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+import time
 from abc import ABC, abstractmethod
 from base64 import b64encode
 from collections.abc import Mapping
@@ -87,9 +88,10 @@ class StripeSignature(_Signature):
         return True
 
     def _sign_with(self, secret: str, body: bytes, headers: Mapping[str, str]) -> dict[str, str]:  # noqa: ARG002
-        from stripe import WebhookSignature
-
-        return {"Stripe-Signature": WebhookSignature.generate_signature_header(body.decode(), secret)}
+        # Older versions of the SDK, such as 15.0, have no public function that signs.
+        now = int(time.time())
+        digest = hmac.digest(secret.encode(), f"{now}.".encode() + body, "sha256")
+        return {"Stripe-Signature": f"t={now},v1={digest.hex()}"}
 
 
 class StandardWebhooksSignature(_Signature):
