@@ -20,8 +20,13 @@ def warn_once(endpoint: str, template: str, *arguments: object) -> None:
     The arguments must come from code, and never from a request: each different message is remembered. During a
     claim, call this through ``claim.after_end``, because a log handler could break the transaction.
     """
+    noticed.send(None, endpoint=endpoint, message=template % arguments)
+    log_once(template, *arguments)
+
+
+def log_once(template: str, *arguments: object) -> None:
+    """Like ``warn_once``, for what a test may cause on purpose. The test kit does not report it."""
     message = template % arguments
-    noticed.send(None, endpoint=endpoint, message=message)
     if message not in _logged:
         _logged.add(message)
         logger.warning(template, *arguments)

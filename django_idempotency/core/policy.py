@@ -306,7 +306,9 @@ def _callable(name: str, value: object) -> object:
 
 
 def _verifier(name: str, value: object) -> object:
-    if isinstance(value, type) or not callable(value):
+    if isinstance(value, type):
+        raise PolicyError(f"{name} must be a callable that takes a request, not a class. Pass {value.__name__}(...).")
+    if not callable(value):
         # The message leaves the value out, because it may be the secret.
         raise PolicyError(f"{name} must be a callable that takes a request, such as StripeSignature(secret).")
     return value
