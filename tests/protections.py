@@ -52,6 +52,7 @@ PLAIN = "storage/new_connections.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "unsigned id of a webhook": (Edit("signatures.py", "if _has_two_ids(headers):\n            return False", "pass"),),
     "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
     "lease of a resumed key": (
         Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
@@ -128,6 +129,7 @@ EXPECTED_IN = {
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
+    "unsigned id of a webhook": "tests/extras/test_refused_signatures.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "check in a proxy": "tests/internals/test_python.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
