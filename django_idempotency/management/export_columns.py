@@ -9,9 +9,18 @@ import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from itertools import islice, takewhile
+from typing import IO
 
 from ..core.wording import visible
-from .export_files import SEPARATORS, Table, UnreadableExport, split_cells, split_lines
+from .export_files import SEPARATORS, Rows, UnreadableExport, read_rows
+
+Table = dict[int, list[str]]
+"""A sample of the rows, by the number of their first line."""
+
+Recognize = Callable[[set[str]], set[str]]
+"""Returns those of the texts that are certainly keys or references."""
+
+STRIPE_HEADING = "idempotency_key (metadata)"
 
 _TOP_ROWS = 20
 """The header must be among this many rows."""
@@ -23,69 +32,97 @@ _USUAL_HEADING = re.compile(
     r"((charge|derived|external|id|idempotency|intent|key|merchant|metadata|order|payment|payout|processor|psp|ref"
     r"|reference|refund|request|transaction|transfer|uuid)s?)+"
 )
-_TOTAL = re.compile(r"(grand )?totals?:?|sum:?", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
-class Column:
-    number: int
-    values: dict[int, str]
-    """By line. A row without a value has an empty text."""
-    skipped_lines: list[int]
+class Layout:
+    separator: str | None
+    index: int
+    """The column with the keys or references, from 0."""
+    header_line: int
+    """0 if there is no header."""
+    header: list[str]
 
 
-def read_column(
-    text: str, *, wanted: str | None, recognize: Callable[[set[str]], set[str]], field_names: Collection[str]
-) -> Column:
-    """Return the values of one column, without titles, headers and a final total.
-
-    :param wanted: the heading or the number of the column, if the user has given one.
-    :param recognize: returns those of the texts that are certainly keys or references.
-    """
-    if not text.strip():  # An export that has failed must not pass for a clean result.
-        raise UnreadableExport("is empty. Export it again.")
-    table, known = _choose_table(text, wanted, recognize)
+def find_layout(file: IO[str], *, wanted: str | None, recognize: Recognize, field_names: Collection[str]) -> Layout:
+    """:param wanted: the heading or the number of the column, if the user has given one."""
+    separator, table, known = _choose_table(file, wanted, recognize)
+    if not wanted and _prefers_stripe_column(read_rows(file, separator), known, recognize):
+        wanted = STRIPE_HEADING
     index = _find_wanted_column(table, wanted) if wanted else _find_known_column(table, known)
     names = [wanted] if wanted and not wanted.isdecimal() else field_names
-    rows = dict(table)
-    if header := _find_header(table, index, known, names):
-        rows = {line: row for line, row in table.items() if line > header and row != table[header]}
-        if rows and _is_total(rows[max(rows)], index):
-            rows.popitem()
-    if not rows:
-        raise UnreadableExport("is empty below its header. Export it again.")
-    return Column(index + 1, {line: _cell(row, index) for line, row in rows.items()}, sorted(table.keys() - rows))
+    header_line = _find_header(table, index, known, names) or 0
+    return Layout(separator, index, header_line, table.get(header_line, []))
 
 
-def _choose_table(text: str, wanted: str | None, recognize: Callable[[set[str]], set[str]]) -> tuple[Table, set[str]]:
-    """Return the way of splitting the text that reveals the most keys or references, and those that it reveals."""
-    lines = split_lines(text)
-    tables, errors = [lines], {}
+def find_headings(row: list[str], name: str) -> list[int]:
+    return [index for index, cell in enumerate(row) if cell and _simplify(cell) == _simplify(name)]
+
+
+def _choose_table(file: IO[str], wanted: str | None, recognize: Recognize) -> tuple[str | None, Table, set[str]]:
+    """Return the separator that reveals the most keys or references, its sample, and those that it reveals."""
+    length = sum(1 for _ in read_rows(file, None))
+    if not length:  # An export that has failed must not pass for a clean result.
+        raise UnreadableExport("is empty. Export it again.")
+    step = length // _SAMPLED_ROWS + 1
+    lines = _sample(read_rows(file, None), step)
+    text = "".join(row[0] for row in lines.values())
+    tables: dict[str | None, Table] = {}
+    errors = {}
     for separator in SEPARATORS:
+        if separator not in text and separator != ",":
+            continue
         try:
-            if (separator in text or separator == ",") and (table := split_cells(text, separator)):
-                tables.append(table)
+            if table := _sample(read_rows(file, separator), step):
+                tables[separator] = table
         except UnreadableExport as error:
             errors[separator] = error
-    known = recognize({cell for table in tables for row in _sample(table) for cell in row if cell})
+    tables[None] = lines
+    known = recognize({cell for table in tables.values() for row in table.values() for cell in row if cell})
 
-    def count_known(table: Table) -> int:
-        return sum(not known.isdisjoint(row) for row in table.values())
+    def count_known(separator: str | None) -> int:
+        return sum(not known.isdisjoint(row) for row in tables[separator].values())
 
-    if count_known(lines) and not wanted:  # This is a plain list, whose references may contain separators.
-        return max((table for table in tables if _width(table) == 1), key=count_known), known
-    best = max(
-        [*tables[1:], lines],
-        key=lambda table: (count_known(table), sum(len(row) > 1 for row in table.values())),
-    )
-    if errors and not count_known(best) and _width(best) == 1:
+    def rank(separator: str | None) -> tuple[int, int]:
+        split_rows = sum(len(row) > 1 for row in tables[separator].values())
+        return count_known(separator), split_rows
+
+    if count_known(None) and not wanted:  # This is a plain list, whose references may contain separators.
+        narrow = [each for each in tables if _width(tables[each]) == 1]
+        best = max([None, *narrow], key=count_known)
+    else:
+        best = max(tables, key=rank)
+    if errors and not count_known(best) and _width(tables[best]) == 1:
         raise errors[max(errors, key=text.count)]
-    return best, known
+    return best, tables[best], known
 
 
-def _sample(table: Table) -> list[list[str]]:
-    rows = list(table.values())
-    return rows[:_TOP_ROWS] + rows[_TOP_ROWS :: len(rows) // _SAMPLED_ROWS + 1]
+def _sample(rows: Rows, step: int) -> Table:
+    """Keep the top rows, one in ``step`` of the others, and the first that proves that there are several columns."""
+    table = dict(islice(rows, _TOP_ROWS))
+    is_split = any(len(row) > 1 for row in table.values())
+    for position, (line, row) in enumerate(rows):
+        if not is_split and len(row) > 1:
+            is_split = True
+            table[line] = row
+        elif position % step == 0:
+            table[line] = row
+    return table
+
+
+def _prefers_stripe_column(rows: Rows, known: set[str], recognize: Recognize) -> bool:
+    """So few rows may have a key in Stripe's column that the sample has none."""
+    for _, header in islice(rows, _TOP_ROWS):
+        indexes = find_headings(header, STRIPE_HEADING)
+        if len(indexes) == 1:
+            break
+    else:
+        return False
+    cells = (get_cell(row, indexes[0]) for _, row in rows)
+    values = set(islice(filter(None, cells), _SAMPLED_ROWS))
+    if values:
+        return bool(recognize(values))  # With --field alone, the references are usually in another column.
+    return not known
 
 
 def _find_wanted_column(table: Table, wanted: str) -> int:
@@ -94,7 +131,7 @@ def _find_wanted_column(table: Table, wanted: str) -> int:
             return int(wanted) - 1
     else:
         for row in sorted(islice(table.values(), _TOP_ROWS), key=_count_filled, reverse=True):
-            found = [index for index, cell in enumerate(row) if cell and _simplify(cell) == _simplify(wanted)]
+            found = find_headings(row, wanted)
             if len(found) > 1:
                 raise _ask_for_column(f"has several columns named {wanted!r}", table, found)
             if found:
@@ -120,24 +157,24 @@ def _find_known_column(table: Table, known: set[str]) -> int:
 
 def _ask_for_column(cause: str, table: Table, indexes: Collection[int] = ()) -> UnreadableExport:
     row = max(islice(table.values(), _TOP_ROWS), key=_count_filled)
-    choices = ", ".join(f"{index + 1} ({visible(_cell(row, index)[:40])})" for index in indexes or range(len(row)))
+    choices = ", ".join(f"{index + 1} ({visible(get_cell(row, index)[:40])})" for index in indexes or range(len(row)))
     return UnreadableExport(f"{cause}. Pass --column with the heading or the number of one of these: {choices}.")
 
 
 def _find_header(table: Table, index: int, known: set[str], names: Collection[str]) -> int | None:
     """Return the line of the header. It is above the first known value, but so may be the row of a lost charge."""
-    top = list(takewhile(lambda line: _cell(table[line], index) not in known, islice(table, _TOP_ROWS)))
+    top = list(takewhile(lambda line: get_cell(table[line], index) not in known, islice(table, _TOP_ROWS)))
     if not top:
         return None
-    named = [line for line in top if _is_heading(_cell(table[line], index), names)]
+    named = [line for line in top if _is_heading(get_cell(table[line], index), names)]
     line = max(named or top, key=lambda line: _count_filled(table[line]))  # A title has fewer cells.
     if named:
         return line
     # In any language, a header has words where the rows below it have amounts or dates.
     words = [place for place, cell in enumerate(table[line]) if cell and not re.search(r"\d", cell)]
-    below = [row for row in table.values() if _cell(row, index) in known]
+    below = [row for row in table.values() if get_cell(row, index) in known]
     is_above_numbers = any(
-        all(re.match(r"\W*\d", _cell(row, place)) for row in below) for place in words if place != index
+        all(re.match(r"\W*\d", get_cell(row, place)) for row in below) for place in words if place != index
     )
     return line if below and index in words and is_above_numbers else None
 
@@ -146,15 +183,11 @@ def _is_heading(cell: str, names: Collection[str]) -> bool:
     return bool(cell) and (_simplify(cell) in map(_simplify, names) or bool(_USUAL_HEADING.fullmatch(_simplify(cell))))
 
 
-def _is_total(row: list[str], index: int) -> bool:
-    return bool(_TOTAL.fullmatch(row[0])) and (index == 0 or not _cell(row, index))
-
-
 def _simplify(heading: str) -> str:
     return re.sub(r"[\W_]", "", heading).casefold()
 
 
-def _cell(row: list[str], index: int) -> str:
+def get_cell(row: list[str], index: int) -> str:
     return row[index] if index < len(row) else ""
 
 

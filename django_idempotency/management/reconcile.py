@@ -28,6 +28,7 @@ from .reports import Options, Output
 
 _SPAN = re.compile(r"(\d{1,5})([mhd])")
 _UNITS = {"m": "minutes", "h": "hours", "d": "days"}
+_DEFAULT_LIMIT = 20
 
 
 @dataclass
@@ -60,7 +61,10 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="the time of the first row: 90m, 12h or 7d ago, or a date or time as in 2026-11-30T08:00 (default: 1d)",
     )
     parser.add_argument(
-        "--limit", type=int, default=20, metavar="N", help="how many of each kind are listed (default: 20)"
+        "--limit",
+        type=int,
+        metavar="N",
+        help=f"how many of each kind are listed (default: {_DEFAULT_LIMIT}, or all with --against and --json)",
     )
     unaccounted.add_arguments(parser)
 
@@ -84,10 +88,18 @@ def _moment(text: str) -> datetime:
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: no Reconciliation is declared, a database failed, there are duplicates, or a model was not
     compared."""
-    if any(options.get(name) is not None for name in ("against", "column", "step", "field")):
-        unaccounted.run(output, options)
-    else:
+    if all(options.get(name) is None for name in ("against", "column", "step", "field")):
         _list_duplicates(output, options)
+    elif options["json"] and options["limit"] is None:  # A program may act on each finding.
+        unaccounted.run(output, options, limit=None)
+    else:
+        unaccounted.run(output, options, limit=_get_limit(options))
+
+
+def _get_limit(options: Options) -> int:
+    if options["limit"] is None:
+        return _DEFAULT_LIMIT
+    return max(int(options["limit"]), 0)
 
 
 def _list_duplicates(output: Output, options: Options) -> None:
@@ -97,7 +109,7 @@ def _list_duplicates(output: Output, options: Options) -> None:
         raise CommandError(str(error)) from error
     if not declared:
         raise CommandError("No Reconciliation is declared. List them in a module named 'reconciliations' of an app.")
-    since, limit = options["since"], max(options["limit"], 0)
+    since, limit = options["since"], _get_limit(options)
 
     def compare(report: ReconcileReport) -> None:
         for each in declared:

@@ -12,19 +12,22 @@ from django.core.management.base import CommandError
 from django.db import router
 from django.db.models import Field
 
-from ..core.wording import visible
 from ..monitoring import accounting
 from . import reports
-from .export_columns import Column, read_column
-from .export_files import UnreadableExport, read_text
+from .export_charges import Charges, read_charges
+from .export_columns import find_layout
+from .export_files import UnreadableExport, open_export
+from .export_findings import Findings
 from .reports import Options, Output
+
+_UNKNOWN = "unknown"
 
 
 def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--against",
         metavar="FILE",
-        help="instead, list all derived keys or references in this file (CSV, or one a line; - for standard input) "
+        help="instead, list the derived keys or references in this file (CSV, or one a line; - for standard input) "
         "that nothing accounts for, or that it lists more than once",
     )
     parser.add_argument(
@@ -36,24 +39,36 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
 
 
-def run(output: Output, options: Options) -> None:
+def run(output: Output, options: Options, limit: int | None) -> None:
     """:raises CommandError: the arguments do not fit, a database failed, or something is not accounted for."""
     steps, fields = options["step"] or [], [_field(label) for label in options["field"] or []]
     if not (options["against"] and (steps or fields)):
         raise CommandError("Pass --against FILE with --step NAME for derived keys, or with --field for references.")
-    column = _read(options, fields)
-    left = dict.fromkeys(_group_lines(column), "unknown")
+    charges = _read(options, fields)
+    compared, left = _compare(options, charges, steps, fields)
+    findings = Findings(charges, left, limit)
+    output.print_reports(compared, findings.describe(), **findings.document())
+    if findings.count:
+        raise CommandError(f"Not accounted for: {findings.count}.", returncode=reports.NEEDS_ATTENTION)
+
+
+def _compare(
+    options: Options, charges: Charges, steps: list[str], fields: list[Field[Any, Any]]
+) -> tuple[list[reports.DatabaseReport], dict[str, str]]:
+    """Return the databases that were searched, and the values that nothing accounts for, each with the cause."""
+    left = dict.fromkeys(charges.values, _UNKNOWN)
     searched: set[Field[Any, Any]] = set()
 
     def strike_off(report: reports.DatabaseReport) -> None:
         for field in _fields_on(report.database, fields):
             searched.add(field)
-            for reference in accounting.find_references(report.database, left, field):
+            charged = (value for value in left if value not in charges.failed)
+            for reference in accounting.find_references(report.database, charged, field):
                 del left[reference]
         for key, status in accounting.find_records(report.database, left, steps):
-            # A retry after lost commits leaves a record, even if it fails and books nothing.
-            if status is None or status >= 400:
-                left[key] = f"sealed with {status}" if status else "in flight"
+            cause = _compare_outcomes(status, has_failed=key in charges.failed)
+            if cause:
+                left[key] = cause
             else:
                 del left[key]
 
@@ -61,35 +76,22 @@ def run(output: Output, options: Options) -> None:
     reports.raise_errors(compared)  # Before the list, which would have all that the failed database accounts for.
     if missed := [str(field) for field in fields if field not in searched]:
         raise CommandError(f"Not compared, because they are on another database: {', '.join(missed)}.")
-    _print_findings(output, compared, column, left)
+    for value in charges.failed:
+        if left.get(value) == _UNKNOWN:  # Nothing was charged, so nothing had to be booked.
+            del left[value]
+    return compared, left
 
 
-def _print_findings(
-    output: Output, compared: Collection[reports.DatabaseReport], column: Column, left: dict[str, str]
-) -> None:
-    """:raises CommandError: there are any."""
-    listed = _group_lines(column)
-    repeated = {value: lines for value, lines in listed.items() if len(lines) > 1}
-    for value, numbers in repeated.items():
-        warning = f"possible double charge, listed on {_name_lines(numbers)}"
-        left[value] = f"{left[value]}; {warning}" if value in left else warning
-    blank = {f"line {line}": "no key or reference" for line, value in column.values.items() if not value}
-    left |= blank
-    total = len(listed) + len(blank)
-    lines = [f"{total - len(left)} of {total} accounted for", *(f"  {visible(each)}: {left[each]}" for each in left)]
-    if column.skipped_lines:
-        lines.append(f"Read column {column.number}. Skipped as header or total: {_name_lines(column.skipped_lines)}.")
-    output.print_reports(
-        compared,
-        lines,
-        listed=total,
-        unaccounted=left,
-        repeated=repeated,
-        column=column.number,
-        skipped_lines=column.skipped_lines,
-    )
-    if left:
-        raise CommandError(f"Not accounted for: {len(left)}.", returncode=reports.NEEDS_ATTENTION)
+def _compare_outcomes(status: int | None, *, has_failed: bool) -> str | None:
+    """Return how the response of a record disagrees with the export, or None if they agree."""
+    if status is None:
+        return "in flight"
+    # A retry after lost commits leaves a record, even if it fails and books nothing.
+    if status >= 400 and not has_failed:
+        return f"sealed with {status}"
+    if status < 400 and has_failed:
+        return f"failed, but sealed with {status}"
+    return None
 
 
 def _field(label: str) -> Field[Any, Any]:
@@ -107,7 +109,7 @@ def _fields_on(alias: str, fields: Collection[Field[Any, Any]]) -> list[Field[An
     return [field for field in fields if router.allow_migrate_model(alias, field.model)]
 
 
-def _read(options: Options, fields: Collection[Field[Any, Any]]) -> Column:
+def _read(options: Options, fields: Collection[Field[Any, Any]]) -> Charges:
     def recognize(texts: set[str]) -> set[str]:
         known = set(filter(accounting.looks_derived, texts)) if options["step"] else set()
 
@@ -120,19 +122,8 @@ def _read(options: Options, fields: Collection[Field[Any, Any]]) -> Column:
 
     path, names = options["against"], [field.name for field in fields]
     try:
-        return read_column(read_text(path), wanted=options.get("column"), recognize=recognize, field_names=names)
+        with open_export(path) as file:
+            layout = find_layout(file, wanted=options.get("column"), recognize=recognize, field_names=names)
+            return read_charges(file, layout)
     except UnreadableExport as error:
         raise CommandError(f"--against {path} {error}") from error
-
-
-def _group_lines(column: Column) -> dict[str, list[int]]:
-    """Return the lines of each value, under the spelling that it has on the first of them."""
-    groups: dict[str, list[int]] = {}
-    for line, value in column.values.items():
-        if value:
-            groups.setdefault(accounting.lower_uuid(value), []).append(line)
-    return {column.values[lines[0]]: lines for lines in groups.values()}
-
-
-def _name_lines(lines: list[int]) -> str:
-    return f"{'line' if len(lines) == 1 else 'lines'} {', '.join(map(str, lines))}"

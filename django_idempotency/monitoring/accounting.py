@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from django.core.exceptions import ValidationError
@@ -26,7 +27,9 @@ def looks_derived(text: str) -> bool:
 
 def lower_uuid(text: str) -> str:
     """Return a UUID in lower case. Other texts stay as they are, because two ids may differ only in case."""
-    return text.lower() if _UUID.fullmatch(text) else text
+    if text.islower() or not _UUID.fullmatch(text):  # lower() would copy each key of a large export.
+        return text
+    return text.lower()
 
 
 def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> Iterator[tuple[str, int | None]]:
@@ -46,8 +49,16 @@ def find_records(alias: str, listed: Collection[str], steps: Sequence[str]) -> I
         rest = records.filter(id__gt=chunk[-1][0])
 
 
-def find_references(alias: str, listed: Collection[str], field: Field[Any, Any]) -> set[str]:
+def find_references(alias: str, listed: Iterable[str], field: Field[Any, Any]) -> set[str]:
     """Return the listed references that a row has in this field."""
+    found: set[str] = set()
+    rest = iter(listed)
+    while chunk := list(islice(rest, _CHUNK // 2)):  # Each may have two spellings.
+        found |= _find_chunk_of_references(alias, chunk, field)
+    return found
+
+
+def _find_chunk_of_references(alias: str, listed: list[str], field: Field[Any, Any]) -> set[str]:
     values = []
     for text in listed:
         for spelling in {text, lower_uuid(text)}:
@@ -57,8 +68,6 @@ def find_references(alias: str, listed: Collection[str], field: Field[Any, Any])
                 values.append((text, value))
     rows = field.model._base_manager.using(alias).values_list(field.name, flat=True)  # noqa: SLF001 - documented
     wanted = [value for _, value in values]
-    found: set[Any] = set()
-    for start in range(0, len(wanted), _CHUNK):
-        found.update(rows.filter(**{f"{field.name}__in": wanted[start : start + _CHUNK]}))
+    found = set(rows.filter(**{f"{field.name}__in": wanted}))
     # Compared again, because MariaDB ignores case.
     return {text for text, value in values if value in found}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import tracemalloc
 from contextlib import suppress
 from io import BytesIO, StringIO, TextIOWrapper
 
@@ -15,6 +16,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
 from example_project.demo.processor import Fault
 from tests.support.card_payments import CardPayer
+from tests.support.exports import make_stripe_export
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
@@ -183,3 +185,103 @@ def test_an_ambiguous_or_broken_export_is_refused_with_its_cause(reconcile, text
     status, error = reconcile(text, BY_KEY, *arguments)
     assert status == 1
     assert re.search(message, error)
+
+
+def export(*payments):
+    return "".join(make_stripe_export(payments))
+
+
+def test_stripes_column_is_found_with_few_keys_and_the_other_rows_are_summed_up(reconcile, paid):
+    others = [("", "Paid")] * 501
+    status, lines = reconcile(export(*others, (paid, "Paid"), *others, ("", "Failed")), BY_KEY)
+    assert status == 3
+    assert lines == [
+        "1 of 1003 accounted for",
+        "  1,002 lines between 2 and 1004: no key or reference",
+        "Not counted as charges: 1 failed row.",
+        "Read column 25. Skipped as header or total: line 1.",
+    ]
+
+
+def test_stripes_column_is_preferred_to_another_with_keys(reconcile, paid):
+    assert reconcile(f"Description,idempotency_key (metadata)\n{LOST},{paid}", BY_KEY)[0] == 0
+
+
+@pytest.mark.parametrize("key", [LOST, ""])
+def test_references_are_found_beside_stripes_column(reconcile, key):
+    Group.objects.create(name="ch_1")
+    assert reconcile(f"id,idempotency_key (metadata)\nch_1,{key}", BY_NAME)[0] == 0
+
+
+@pytest.mark.parametrize("by", [BY_KEY, BY_NAME])
+@pytest.mark.parametrize("statuses", ["Failed Paid", "Paid failed", "canceled requires_payment_method Paid"])
+def test_failed_rows_beside_a_paid_one_are_no_double_charge(reconcile, paid, statuses, by):
+    assert reconcile(export(*[(paid, status) for status in statuses.split()]), by)[0] == 0
+
+
+@pytest.mark.parametrize("status", ["Paid", "Refunded", "Pending", "Refund failed", "Fehlgeschlagen", ""])
+def test_an_unknown_status_cannot_hide_a_double_charge(unaccounted, paid, status):
+    text = export((paid, "Failed"), (paid, status), (paid, "Paid"))
+    assert unaccounted([text], BY_KEY) == {paid: "possible double charge, listed on lines 3, 4"}
+
+
+@pytest.mark.parametrize(
+    ("header", "cells"),
+    [
+        ("Refund Status", "Failed"),
+        ("Status,Status", "Failed,Paid"),
+        ("Note,Status", "first try, failed,Paid"),
+        ("Status", "canceled"),
+    ],
+)
+def test_a_doubtful_failure_cannot_hide_a_double_charge(unaccounted, paid, header, cells):
+    left = unaccounted([f"key,{header}", f"{paid},{cells}", f"{paid},{cells}"], BY_KEY)
+    assert left == {paid: "possible double charge, listed on lines 2, 3"}
+
+
+def test_a_failed_row_agrees_with_a_decline_but_not_with_a_success(control, unaccounted, paid):
+    CardPayer(card="declined").pay()
+    control.plan(Fault.ERROR_AFTER_EFFECT)
+    CardPayer().pay()
+    declined, held = (each.key for each in control.requests()[-2:])
+    failed = export(*[(key, "Failed") for key in (paid, declined, held, LOST)])
+    assert unaccounted([failed], BY_KEY, BY_NAME) == {paid: "failed, but sealed with 201", held: "in flight"}
+    paid_later = export((declined, "Failed"), (declined, "Paid"))
+    assert unaccounted([paid_later], BY_KEY) == {declined: "sealed with 402"}
+
+
+def test_the_limit_holds_for_each_kind_of_finding(reconcile, unaccounted):
+    listed = [*(f"lost {number}" for number in range(30)), LOST, LOST]
+    text = "\n".join(listed)
+    assert reconcile(text, BY_KEY, "--limit=2")[1] == [
+        "0 of 31 accounted for",
+        "  lost 0: unknown",
+        "  lost 1: unknown",
+        f"  {LOST}: unknown; possible double charge, listed on lines 31, 32",
+        "  and 28 more: unknown",
+    ]
+    assert reconcile(text, BY_KEY)[1][-1] == "  and 10 more: unknown"
+    assert reconcile(text, BY_KEY, "--limit=0")[0] == 3
+    assert list(unaccounted(listed, BY_KEY, "--limit=1")) == ["lost 0", LOST]
+
+
+@pytest.mark.parametrize(("end", "line"), [("", 300_001), ("\n", 2)])
+def test_a_long_run_of_carriage_returns_is_read(unaccounted, end, line):
+    left = unaccounted([LOST + "\r" * 300_000 + end + LOST], BY_KEY)
+    assert left == {LOST: f"unknown; possible double charge, listed on lines 1, {line}"}
+
+
+def test_a_large_export_from_a_pipe_is_not_kept_in_memory(monkeypatch, capsys):
+    content = ("key,note\n" + f"{LOST},{'x' * 2000}\n" * 5000).encode()
+    monkeypatch.setattr("django_idempotency.management.export_files._BUFFER_BYTES", 65_536)
+    monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(content), encoding="utf-8"))
+    call_command("idempotency", "reconcile")  # This imports what the command needs.
+    tracemalloc.start()
+    try:
+        with pytest.raises(CommandError, match="Not accounted for: 1"):
+            call_command("idempotency", "reconcile", "--against=-", BY_KEY)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert "5,000 lines" in capsys.readouterr().out
+    assert peak < len(content) / 2

@@ -1,0 +1,100 @@
+"""Collect the charges of an export by their key or reference. Nothing else of a row stays in memory."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import IO
+
+from ..monitoring.accounting import lower_uuid
+from .export_columns import STRIPE_HEADING, Layout, find_headings, get_cell
+from .export_files import Rows, UnreadableExport, read_rows
+
+_TOTAL = re.compile(r"(grand )?totals?:?|sum:?", re.IGNORECASE)
+
+_FAILED = frozenset({"failed"})
+"""Every other status counts as a charge, so that an unknown one cannot hide a double charge."""
+
+_FAILED_AT_STRIPE = _FAILED | {"canceled", "requires_payment_method"}
+"""At another processor, a canceled payment may have been charged first."""
+
+
+@dataclass
+class Charges:
+    """Each value has the spelling of its first row."""
+
+    column: int
+    values: list[str] = field(default_factory=list)
+    failed: set[str] = field(default_factory=set)
+    """The values that have only failed rows."""
+    repeated: dict[str, list[int]] = field(default_factory=dict)
+    """The lines of the values that were charged more than once."""
+    lines_without_value: list[int] = field(default_factory=list)
+    skipped_lines: list[int] = field(default_factory=list)
+    failed_rows: int = 0
+
+
+def read_charges(file: IO[str], layout: Layout) -> Charges:
+    charges = Charges(column=layout.index + 1)
+    statuses = _Statuses(layout.header)
+    spellings: dict[str, str] = {}
+    first_lines: dict[str, int] = {}
+    for line, row in _read_data(file, layout, charges.skipped_lines):
+        value = get_cell(row, layout.index)
+        if value:
+            value = spellings.setdefault(lower_uuid(value), value)
+        if statuses.has_failed(row):
+            charges.failed_rows += 1
+        elif not value:
+            charges.lines_without_value.append(line)
+        elif value in first_lines:
+            charges.repeated.setdefault(value, [first_lines[value]]).append(line)
+        else:
+            first_lines[value] = line
+    if not (spellings or charges.lines_without_value or charges.failed_rows):
+        raise UnreadableExport("is empty below its header. Export it again.")
+    charges.values = list(spellings.values())
+    charges.failed = {value for value in charges.values if value not in first_lines}
+    return charges
+
+
+class _Statuses:
+    """Reads the column "Status", if the header has exactly one."""
+
+    def __init__(self, header: list[str]) -> None:
+        self._indexes = find_headings(header, "status")
+        self._width = len(header)
+        self._failed = _FAILED
+        if find_headings(header, STRIPE_HEADING):
+            self._failed = _FAILED_AT_STRIPE
+
+    def has_failed(self, row: list[str]) -> bool:
+        if len(self._indexes) != 1:
+            return False
+        if any(row[self._width :]):  # A separator without quotes has moved the cells.
+            return False
+        return get_cell(row, self._indexes[0]).casefold() in self._failed
+
+
+def _read_data(file: IO[str], layout: Layout, skipped_lines: list[int]) -> Rows:
+    """Yield the rows without titles, headers and a final total, and add the lines of those to ``skipped_lines``."""
+    last = None
+    for line, row in read_rows(file, layout.separator):
+        if line <= layout.header_line or row == layout.header:
+            skipped_lines.append(line)
+            continue
+        if last:
+            yield last
+        last = line, row
+    if not last:
+        return
+    line, row = last
+    if layout.header and _is_total(row, layout.index):
+        skipped_lines.append(line)
+        skipped_lines.sort()
+    else:
+        yield last
+
+
+def _is_total(row: list[str], index: int) -> bool:
+    return bool(_TOTAL.fullmatch(row[0])) and (index == 0 or not get_cell(row, index))
