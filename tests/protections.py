@@ -123,9 +123,11 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
     ),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
+    "unknown status in an export": (Edit("management/export_charges.py", "in self._failed", '!= "paid"'),),
 }
 
 EXPECTED_IN = {
+    "unknown status in an export": "tests/unit/test_export_charges.py",
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
