@@ -9,6 +9,7 @@ from typing import Any
 from .claims.hold_reasons import TurnedAway
 from .core.causes import Cause
 from .core.errors import LoggableError
+from .internals.http_clients import has_failed_to_connect, has_failed_to_prepare
 from .operations import Declined, NotExecuted
 
 __all__ = ["send_request"]
@@ -44,7 +45,7 @@ def send_request(
     :param not_executed: the statuses by which the system turns a request away before it acts.
     :param options: for ``client.request()``, such as ``json`` and ``headers``.
     :raises Declined: the response is one that ``declined`` names.
-    :raises NotExecuted: no connection was made, or the status is in ``not_executed``.
+    :raises NotExecuted: the request was not sent, or the status is in ``not_executed``.
     """
     response, was_repeated = _choose_sender(client)(client, method, url, {**options, "timeout": timeout})
     status = response.status_code
@@ -75,49 +76,59 @@ def _choose_sender(client: Any) -> Callable[[Any, str, str, dict[str, Any]], tup
 
 
 def _send_with_httpx(client: Any, method: str, url: str, options: dict[str, Any]) -> tuple[Any, bool]:
+    import httpcore
     import httpx
 
     sends = 0
+    is_traced = False
     extensions = options.get("extensions") or {}
 
     # A transport that retries shows only its last response or error, but each attempt is traced.
     def count_sends(event: str, info: dict[str, Any]) -> None:
-        nonlocal sends
+        nonlocal sends, is_traced
+        is_traced = True
         # CONNECT only asks a proxy for a tunnel.
         if event.endswith(".send_request_headers.started") and info["request"].method != b"CONNECT":
             sends += 1
+        if event == "http11.send_request_headers.failed" and isinstance(info["exception"], httpcore.LocalProtocolError):
+            sends -= 1  # An invalid header is refused before any is written.
         if "trace" in extensions:
             extensions["trace"](event, info)
 
     options |= {"follow_redirects": False, "extensions": {**extensions, "trace": count_sends}}
     try:
         response = client.request(method, url, **options)
-    except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:
+    except Exception as error:
         if sends:
             raise
-        raise NotExecuted(_NO_RESPONSE) from error
+        # A transport of another library traces nothing, so only its error can tell.
+        unsent = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.UnsupportedProtocol)
+        if is_traced or isinstance(error, unsent) or has_failed_to_prepare(error):
+            raise NotExecuted(_NO_RESPONSE) from error
+        raise
     challenges = sum(earlier.status_code == 401 for earlier in response.history)
     return response, sends - challenges > 1
 
 
 def _send_with_requests(session: Any, method: str, url: str, options: dict[str, Any]) -> tuple[Any, bool]:
-    import requests
-    from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
-
     try:
         response = session.request(method, url, **options | {"allow_redirects": False})
-    except requests.ConnectionError as error:
-        # This error also covers a reset after sending, and its reason is only that of the last retry.
-        reason = getattr(error.args[0], "reason", None) if error.args else None
-        if (
-            isinstance(reason, ConnectTimeoutError | NewConnectionError)
-            and session.get_adapter(url).max_retries.total == 0
-            and getattr(error.request, "url", "").startswith(url)  # A hook may have made a request of its own.
-        ):
+    except Exception as error:
+        if has_failed_to_prepare(error) or _has_never_connected(session, url, error):
             raise NotExecuted(_NO_RESPONSE) from error
         raise
     retries = getattr(response.raw, "retries", None)
     return response, bool(retries and retries.history)
+
+
+def _has_never_connected(session: Any, url: str, error: Exception) -> bool:
+    from requests.utils import requote_uri
+
+    failed_url = getattr(getattr(error, "request", None), "url", "")
+    if not failed_url.lower().startswith(requote_uri(url).lower()):
+        return False  # The session has made a request of its own.
+    # The error is only that of the last retry.
+    return has_failed_to_connect(error) and session.get_adapter(url).max_retries.total == 0
 
 
 def _build_result(response: Any) -> dict[str, Any]:

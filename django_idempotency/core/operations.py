@@ -80,6 +80,8 @@ class CallOptions:
     timeout: timedelta
     retention: timedelta
     give_up_after: timedelta
+    resends_first: bool = False
+    """The function of the call looks it up if a replay does not settle it. So a resend needs no resolver."""
 
     @property
     def last_resend(self) -> timedelta:

@@ -40,6 +40,8 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     options = definition.options_of(call)
     if definition.needs_person(options):
         raise UndecidableCall(f"{name_step(call)} got no answer, and the system takes no keys and cannot be asked")
+    if options.resends_first and _would_send(definition, call, now=claim.now(), is_retry=is_retry):
+        return False
     found = _look_up(definition, replace(record, progress=progress), call)
     # The connection may have broken meanwhile. A request cannot go on with a new one, which lacks its tenant.
     now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
@@ -63,6 +65,11 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     if not isinstance(found, NotKnownYet | None):
         logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=found)
     return next_step is NextStep.REVERSE
+
+
+def _would_send(definition: Definition, call: Step, *, now: float, is_retry: bool) -> bool:
+    """Return whether the call would be sent again if the resolver found nothing."""
+    return decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=False) is NextStep.SEND
 
 
 def _blame_resolver(call: Step, error: Exception) -> Origin:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import logging
+from collections.abc import Mapping
 from typing import Any
 
 import stripe
-from urllib3.exceptions import ConnectTimeoutError, NewConnectionError
 
+from ..internals.http_clients import has_failed_to_connect, has_failed_to_prepare
 from ..operations import Declined, Happened, MayNotSendAgain, NotExecuted
+
+logger = logging.getLogger("django_idempotency")
 
 KEY = "idempotency_key"
 """The entry of an object's metadata that has the derived key."""
@@ -22,16 +25,22 @@ KEY_WAS_USED = (
 )
 
 
-def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, is_absent: Callable[[], bool]) -> None:
-    """Raise the exception that tells ``op.call`` how the attempt has ended. Return if nobody knows.
-
-    :param is_absent: returns whether Stripe has certainly no object of this call.
-    """
+def raise_if_turned_away(error: stripe.StripeError) -> None:
+    """:raises NotExecuted: the request was not sent, or Stripe has not looked at it."""
     is_turned_away = isinstance(error, stripe.RateLimitError | stripe.AuthenticationError | stripe.PermissionError)
-    if is_turned_away or _has_not_connected(error):
+    cause = error.__cause__ or error
+    if is_turned_away or has_failed_to_prepare(cause) or has_failed_to_connect(cause):
         # A client may get to see the result, and Stripe's own message can quote a part of the API key.
         result = _as_refusal({"code": "not_executed", "message": "The request could not be made. Try again later."})
         raise NotExecuted(result, retry_after=(error.headers or {}).get("Retry-After")) from error
+
+
+def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, is_absent: bool = False) -> None:
+    """Raise the exception that tells ``op.call`` how the attempt has ended. Return if nobody knows.
+
+    :param is_absent: Stripe has certainly no object of this call.
+    """
+    raise_if_turned_away(error)
     if isinstance(error, stripe.IdempotencyError) and not has_earlier_doubt:
         raise MayNotSendAgain(KEY_WAS_USED) from error
     if error.error is None or (error.headers or {}).get("Stripe-Should-Retry") == "true":
@@ -40,16 +49,28 @@ def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, i
     # can follow an attempt that succeeded. A replayed error, in contrast, is the result that is saved under the key.
     is_final = isinstance(error, stripe.CardError) or (
         isinstance(error, stripe.InvalidRequestError)
-        and (not has_earlier_doubt or is_replay(error.headers) or is_absent())
+        and (not has_earlier_doubt or is_replay(error.headers) or is_absent)
     )
     if is_final:
+        _log_if_mistake(error)
         raise Declined(_as_refusal(error.error.to_dict())) from error
 
 
-def _has_not_connected(error: stripe.StripeError) -> bool:
-    # The SDK and requests both raise the same error for a connection that breaks after the request was sent.
-    reasons = (getattr(each, "reason", None) for each in getattr(error.__cause__, "args", ()))
-    return any(isinstance(reason, ConnectTimeoutError | NewConnectionError) for reason in reasons)
+def _log_if_mistake(error: stripe.StripeError) -> None:
+    # A customer can cause the other codes, such as amount_too_small. The message can quote a customer's data.
+    if isinstance(error, stripe.InvalidRequestError) and (not error.code or error.code.startswith("parameter_")):
+        logger.error(
+            "Stripe has refused a request as invalid (code %r, parameter %r), so the call raises Declined. "
+            "Correct your parameters. Stripe's logs have the details under the request %s.",
+            error.code,
+            error.param,
+            error.request_id,
+        )
+
+
+def will_repeat(error: stripe.StripeError) -> bool:
+    """Return whether a further attempt would probably get the same error, so that only a look-up can help."""
+    return error.http_status in (400, 404, 500) or is_replay(error.headers)
 
 
 def is_replay(headers: Mapping[str, str] | None) -> bool:
@@ -66,6 +87,9 @@ def outcome_of(found: Mapping[str, Any]) -> Happened | None:
         return Happened(found)
     if found["status"] in ("requires_payment_method", "canceled") and found.get("last_payment_error"):
         return Happened(_as_refusal({**found["last_payment_error"], "payment_intent": found}), declined=True)
+    if found["status"] == "canceled":
+        refusal = {"code": "canceled", "message": "The payment was canceled.", "payment_intent": found}
+        return Happened(_as_refusal(refusal), declined=True)
     # The event payment_intent.created can show the intent as it was before the same request confirmed it.
     return None if found["status"] in ("requires_payment_method", "requires_confirmation") else Happened(found)
 

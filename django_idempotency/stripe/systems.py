@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from types import EllipsisType
@@ -12,18 +13,25 @@ import stripe
 from django.core.exceptions import ImproperlyConfigured
 from django.views.decorators.debug import sensitive_variables
 
-from ..operations import DidNotHappen, MayNotSendAgain, MisusedOperation, Op, Record, Resolution, System
+from ..core.operations import CallOptions
+from ..operations import (
+    Declined,
+    DidNotHappen,
+    Happened,
+    MayNotSendAgain,
+    MisusedOperation,
+    Op,
+    Record,
+    Resolution,
+    System,
+)
 from ..recovery import answer_call
-from .outcomes import CONFIRMS, KEY, KEY_WAS_USED, is_replay, key_of, outcome_of, raise_if_conclusive
+from .events import find_answering_event, read_event
+from .lookups import Lookup, find_earliest
+from .outcomes import CONFIRMS, KEY, KEY_WAS_USED, is_replay, key_of, outcome_of, raise_if_conclusive, will_repeat
 
 _RETENTION = timedelta(hours=24)
 """Stripe keeps a key for at least this long."""
-
-_CLOCK_TOLERANCE = 300
-"""The seconds by which the clocks of Stripe and the database may differ."""
-
-_MOST_LISTED = 1000
-"""How many objects of one period a look-up reads, at 100 a request. A client or the sweeper waits for it."""
 
 
 class Stripe:
@@ -73,19 +81,47 @@ class Stripe:
         if not callable(method):
             raise MisusedOperation("Stripe.call takes a method of the client and then its arguments. Do not call it.")
         account = _record_account(op, name, stripe_account)
+        event_type = find_answering_event(method, arguments)
+        if event_type:
+            # Unlike a phase, a patch is recorded with the call, and fits the records that were begun without it.
+            op.patched(_name_patch(name, event_type))
         send = partial(_send, op, partial(method, *arguments), account)
         return dict(op.call(name, send, system=self._other_calls))
 
-    def answer(self, event: Mapping[str, Any] | stripe.Event) -> bool:
-        """Answer the open call that has created the object of this event, and return whether there was one.
+    def answer(self, event: Mapping[str, Any] | stripe.Event | stripe.v2.core.EventNotification) -> bool:
+        """Answer the open call whose result is the object of this event, and return whether there was one.
 
-        Call it for every event whose signature is verified.
+        Call it for every event whose signature is verified. A thin event has no object, and answers nothing.
+
+        :raises TypeError: the argument is not a whole event.
         """
-        fields = event.to_dict() if isinstance(event, stripe.Event) else event
-        found = (fields.get("data") or {}).get("object") or {}
-        # A charge inherits the metadata of its payment intent, and a live endpoint for Connect gets test events too.
+        fields = read_event(event)
+        # A live endpoint for Connect gets test events too.
+        if fields is None or fields.get("livemode") != self._is_live:
+            return False
+        return self._answer_create(fields) or self._answer_other_call(fields)
+
+    def _answer_other_call(self, fields: Mapping[str, Any]) -> bool:
+        request = fields.get("request")
+        if not isinstance(request, Mapping):
+            return False
+
+        def is_of_this_call(record: Record) -> bool:
+            call = record.progress.open_call
+            return (
+                call.system == self._other_calls.name
+                and _name_patch(call.name, fields["type"]) in call.patches
+                and fields.get("account") == _recorded_account(record)
+                and fields["created"] >= find_earliest(call.started_at)
+            )
+
+        return answer_call(request.get("idempotency_key"), Happened(fields["data"]["object"]), only_if=is_of_this_call)
+
+    def _answer_create(self, fields: Mapping[str, Any]) -> bool:
+        found = fields["data"]["object"]
+        # A charge inherits the metadata of its payment intent.
         resource = self._resources.get(found.get("object", ""))
-        if resource is None or key_of(found) is None or fields.get("livemode") != self._is_live:
+        if resource is None or key_of(found) is None:
             return False
 
         def is_of_this_call(record: Record) -> bool:
@@ -93,7 +129,7 @@ class Stripe:
             return (
                 call.system == resource.name
                 and fields.get("account") == _recorded_account(record)
-                and found["created"] >= _earliest(call.started_at)
+                and found["created"] >= find_earliest(call.started_at)
             )
 
         outcome = outcome_of(found)
@@ -116,6 +152,10 @@ class StripeResource(System):
         )
         self._service = service
 
+    def complete(self, defaults: CallOptions) -> CallOptions:
+        # A replay takes one request, and a look-up on a busy account many.
+        return replace(super().complete(defaults), resends_first=True)
+
     def create(
         self, op: Op, name: str, params: Mapping[str, Any], *, stripe_account: str | None = None
     ) -> dict[str, Any]:
@@ -136,10 +176,17 @@ class StripeResource(System):
         account = _record_account(op, name, stripe_account)
 
         def send(key: str) -> Any:
-            since = _earliest(op.current_call.started_at or 0)
+            call = op.current_call
+            started_at = call.started_at or 0
             request = partial(self._service.create, {**params, "metadata": metadata | {KEY: key}})
-            created = _send(op, request, account, key, is_absent=partial(self._is_absent, key, since, account))
-            if is_replay(created.last_response.headers) and created["created"] < since:
+            try:
+                created = _send(op, request, account, key)
+            except stripe.StripeError as error:
+                if not (call.has_earlier_doubt and will_repeat(error)):
+                    raise
+                lookup = Lookup(self._service, key, started_at, _request_options(account), params)
+                return _settle_by_lookup(lookup, error)
+            if is_replay(created.last_response.headers) and created["created"] < find_earliest(started_at):
                 raise MayNotSendAgain(KEY_WAS_USED)
             return created
 
@@ -147,39 +194,31 @@ class StripeResource(System):
 
     def _resolve(self, record: Record) -> Resolution:
         call = record.progress.open_call
-        found, _ = self._find(call.key, _earliest(call.started_at), _recorded_account(record))
-        # DidNotHappen never frees the key. The call is sent again, and Stripe then replays its result if it has one.
+        options = _request_options(_recorded_account(record))
+        found = Lookup(self._service, call.key, call.started_at, options, params={}).find()
+        # DidNotHappen never frees the key. The call is reversed, or left to a person.
         return (outcome_of(found) if found else None) or DidNotHappen()
 
-    def _is_absent(self, key: str, since: int, account: str | None) -> bool:
-        found, has_read_all = self._find(key, since, account)
-        return found is None and has_read_all
 
-    def _find(self, key: str, since: int, account: str | None) -> tuple[dict[str, Any] | None, bool]:
-        """Return the object of a call if it is found, and whether no object was left unread.
-
-        Lists are up to date, while Stripe's search can lag by an hour.
-        """
-        # A list begins with the newest object, so on a busy account the time of the first attempt needs its own.
-        later, has_read_all = since + 2 * _CLOCK_TOLERANCE, True
-        for period in ({"gte": since, "lt": later}, {"gte": later}):
-            listed = self._service.list({"created": period, "limit": 100}, _request_options(account))
-            for number, each in enumerate(listed.auto_paging_iter(), 1):
-                if key_of(found := each.to_dict()) == key:
-                    return found, has_read_all
-                if number == _MOST_LISTED:
-                    has_read_all = False
-                    break
-        return None, has_read_all
+def _settle_by_lookup(lookup: Lookup, error: stripe.StripeError) -> Any:
+    """Return the object of an earlier attempt, or raise ``Declined``. If nobody knows yet, raise ``error``."""
+    found = lookup.find()
+    if found is None:
+        raise_if_conclusive(error, has_earlier_doubt=True, is_absent=lookup.has_read_all)
+        raise error
+    outcome = outcome_of(found)
+    if outcome is None:
+        raise error
+    if outcome.declined:
+        raise Declined(outcome.result)
+    return outcome.result
 
 
-def _send(
-    op: Op, request: Callable[..., Any], account: str | None, key: str, is_absent: Callable[[], bool] = lambda: False
-) -> Any:
+def _send(op: Op, request: Callable[..., Any], account: str | None, key: str) -> Any:
     try:
         return request(options=_request_options(account) | {"idempotency_key": key})
     except stripe.StripeError as error:
-        raise_if_conclusive(error, has_earlier_doubt=op.current_call.has_earlier_doubt, is_absent=is_absent)
+        raise_if_conclusive(error, has_earlier_doubt=op.current_call.has_earlier_doubt)
         raise
 
 
@@ -188,9 +227,8 @@ def _request_options(account: str | None) -> dict[str, Any]:
     return {"stripe_account": account, "max_network_retries": 0}
 
 
-def _earliest(started_at: float) -> int:
-    """Return the time before which an object belongs to an earlier use of the client's key, not to this call."""
-    return int(started_at) - _CLOCK_TOLERANCE
+def _name_patch(call: str, event_type: str) -> str:
+    return f"{call}: answered by {event_type}"
 
 
 def _record_account(op: Op, call: str, account: str | None) -> str | None:

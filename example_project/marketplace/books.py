@@ -18,9 +18,9 @@ def reserve(reference: str, owner: int, amount: int) -> str:
 
 
 def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
-    # "succeeded" comes last, because a customer can pay a failed intent with another card.
-    order = ["reserved", "requires_action", "processing", "failed", "succeeded"]
-    status = "failed" if status in ("requires_payment_method", "canceled") else status
+    # "failed" is not the end, because a customer can pay a failed intent with another card.
+    order = ["reserved", "requires_action", "processing", "failed", "requires_capture", "canceled", "succeeded"]
+    status = "failed" if status == "requires_payment_method" else status
     payment = Payment.objects.select_for_update().get(pk=pk)
     if status in order[order.index(payment.status) + 1 :]:
         payment.status, payment.intent = status, intent

@@ -57,6 +57,8 @@ def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
     except Declined as declined:
         return op.finish(partial(books.record_refusal, payment, declined.result), status=402)
     op.phase("record", lambda: books.record_payment(payment, intent["id"], intent["status"]))
+    if intent["status"] != "succeeded":  # After a 500, the intent can be found while it is still processing.
+        raise RuntimeError("The buyer has not paid yet, so a person must decide about the transfer.")
 
     route = {"destination": seller, "source_transaction": intent["latest_charge"]}
     try:

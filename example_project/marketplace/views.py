@@ -68,6 +68,8 @@ def refund(request: Request, pk: str) -> Response:
 @idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))
 def stripe_event(request: HttpRequest) -> HttpResponse:
     event = json.loads(request.body)
+    if event["object"] != "event":  # A thin event carries no object.
+        return HttpResponse()
     found = event["data"]["object"]
     # A new intent has the same status as a failed one.
     if found["object"] == "payment_intent" and event["type"] != "payment_intent.created":

@@ -5,6 +5,7 @@ Only "acct_open" takes transfers.
 """
 
 import json
+import re
 import time
 from contextlib import suppress
 from copy import deepcopy
@@ -14,6 +15,12 @@ from urllib.parse import parse_qsl, urlsplit
 from uuid import uuid4
 
 DECLINE = {"type": "card_error", "code": "card_declined", "decline_code": "insufficient_funds", "message": "Declined."}
+THIN_EVENT = {
+    "id": "evt_1",
+    "object": "v2.core.event",
+    "type": "v2.core.event_destination.ping",
+    "created": "2026-01-01T00:00:00Z",
+}
 FIRST_STATUS = {"card": "succeeded", "declined": "payment_failed", "3ds": "requires_action", "sepa": "processing"}
 
 
@@ -42,6 +49,10 @@ class StandIn(ThreadingHTTPServer):
         "lost answer", "saved 500" or "saved 500 without effect"."""
         self.before_answer = lambda: None
         self.clock_offset = 0
+        self.gets = []
+        self.list_error = None
+        self.search_error = None
+        self.request_key = None
 
     def all(self, kind, **fields):
         return [each for each in self.objects.values() if each.items() >= {"object": kind, **fields}.items()]
@@ -53,6 +64,7 @@ class StandIn(ThreadingHTTPServer):
     def change(self, found, event, **fields):
         found.update(fields)
         head = {"id": f"evt_{uuid4().hex}", "object": "event", "type": f"{found['object']}.{event}", "livemode": False}
+        head |= {"created": int(time.time()) + self.clock_offset, "request": {"idempotency_key": self.request_key}}
         self.events.append(head | {"account": found["account"], "data": {"object": deepcopy(found)}})
 
     def add(self, kind, params, **fields):
@@ -69,6 +81,8 @@ class StandIn(ThreadingHTTPServer):
     def advance(self, intent, status):
         if status == "payment_failed":
             self.change(intent, status, status="requires_payment_method", last_payment_error=DECLINE)
+        elif status == "requires_capture":
+            self.change(intent, "amount_capturable_updated", status=status, last_payment_error=None)
         else:
             charge = self.add("charge", intent)["id"] if status == "succeeded" else None
             self.change(intent, status, status=status, latest_charge=charge, last_payment_error=None)
@@ -81,7 +95,9 @@ class StandIn(ThreadingHTTPServer):
             return fault
         if fault == "lost request":
             return None
+        self.request_key = key
         response = self._execute_once(kind, params, (params["account"], key), fault)
+        self.request_key = None
         self.before_answer()
         return None if fault == "lost answer" else response
 
@@ -105,10 +121,20 @@ class StandIn(ThreadingHTTPServer):
             return error(400, "resource_missing", param="confirmation_token")
         if status == "requires_action" and params.get("error_on_requires_action"):
             status = "payment_failed"
+        if status == "succeeded" and params.get("capture_method") == "manual":
+            status = "requires_capture"
         intent = self.add("payment_intent", params, status="requires_payment_method", client_secret="for the browser")
         if params.get("confirm"):
             self.advance(intent, status)
         return error(402, **DECLINE, payment_intent=intent) if status == "payment_failed" else (200, intent)
+
+    def create_capture(self, params):
+        self.advance(self.objects[params["id"]], "succeeded")
+        return 200, self.objects[params["id"]]
+
+    def create_cancel(self, params):
+        self.advance(self.objects[params["id"]], "canceled")
+        return 200, self.objects[params["id"]]
 
     def create_refund(self, params):
         intent = self.objects[params["payment_intent"]]
@@ -121,14 +147,26 @@ class StandIn(ThreadingHTTPServer):
     def create_transfer(self, params):
         if params["destination"] != "acct_open" or not self.all("charge", id=params["source_transaction"]):
             return error(400, "transfers_not_allowed")
-        return 200, self.add("transfer", params)
+        return 200, self.add("transfer", params, destination=params["destination"])
 
     def create_customer(self, params):
         return (200, self.add("customer", params)) if "@" in params["email"] else error(400, "email_invalid")
 
+    def search(self, params):
+        name, value = re.fullmatch(r"metadata\['(.+)'\]:'(.+)'", params["query"]).groups()
+        intents = self.all("payment_intent", account=params["account"])
+        found = [each for each in intents if (each["metadata"] or {}).get(name) == value]
+        return 200, {"object": "search_result", "data": found, "has_more": False}
+
     def list(self, kind, params):
+        self.gets.append(kind)
+        if self.list_error:
+            return self.list_error
+        if kind == "payment_intents/search":
+            return self.search_error or self.search(params)
+        filters = {name: params[name] for name in ("account", "payment_intent", "destination") if name in params}
         period = range(int(params["created[gte]"]), int(params.get("created[lt]", 2**40)))
-        found = [each for each in reversed(self.all(kind, account=params["account"])) if each["created"] in period]
+        found = [each for each in reversed(self.all(kind, **filters)) if each["created"] in period]
         if "starting_after" in params:
             found = found[found.index(self.objects[params["starting_after"]]) + 1 :]
         limit = int(params["limit"])
@@ -151,6 +189,8 @@ class Handler(BaseHTTPRequestHandler):
                 params["metadata"][name.removeprefix("metadata[")[:-1]] = value
             else:
                 params[name] = int(value) if name == "amount" else value
+        if action := re.fullmatch(r"/v1/payment_intents/(.+)/(capture|cancel)", self.path):
+            return action[2], params | {"id": action[1]}
         return urlsplit(self.path).path.removeprefix("/v1/").removesuffix("s"), params
 
     def respond(self, status, body, headers=None):

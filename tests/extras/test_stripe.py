@@ -3,6 +3,8 @@
 import socket
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
+from operator import attrgetter
 from threading import Event
 
 import pytest
@@ -13,12 +15,13 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, MayNotSendAgain, MisusedOperation, NotExecuted, operation
 from django_idempotency.storage.ages import claims_in_flight, needs_review
-from django_idempotency.stripe import Stripe, systems
+from django_idempotency.stripe import Stripe, lookups
+from django_idempotency.stripe.events import find_answering_event
 from django_idempotency.testing import recover_operations, run_operation
 from tests.support.recipes import run_recipe
 
 from .stripe_fixtures import shared_stand_in, stand_in
-from .stripe_stand_in import error
+from .stripe_stand_in import THIN_EVENT, error
 
 __all__ = ["shared_stand_in", "stand_in"]
 
@@ -31,14 +34,14 @@ REFUSAL = {"code", "decline_code", "message", "param", "payment_intent"}
 class Till:
     """An operation with one call, always under the same key. A test changes ``order`` as a deployment would."""
 
-    def __init__(self, stand_in, url=None, **options):
+    def __init__(self, stand_in, url=None, void=None, **options):
         self.stand_in, self.order, self.account = stand_in, dict(ORDER), None
         self.stripe = Stripe(
             "sk_test_none", base_addresses={"api": url or stand_in.url}, max_network_retries=2, **options
         )
 
         @once(key="{number}")
-        @operation("tests.till", systems=self.stripe.systems)
+        @operation("tests.till", systems=self.stripe.systems, void=void)
         def charge(op, *, number):
             try:
                 result = self.call(op)
@@ -47,7 +50,7 @@ class Till:
                 return op.finish(lambda: refusal, status=402)
             return op.finish(lambda: result)
 
-        self.run = lambda: run_operation(charge, number=1)
+        self.run = lambda number=1: run_operation(charge, number=number)
 
     def call(self, op):
         return self.stripe.payment_intents.create(op, "charge", self.order, stripe_account=self.account)
@@ -151,18 +154,173 @@ def test_a_400_for_a_changed_request_does_not_decline_an_earlier_charge(till, st
     if hidden == "unfinished":
         stand_in.all("payment_intent")[0]["status"] = "requires_confirmation"
     else:
-        monkeypatch.setattr(systems, "_MOST_LISTED", 1)
+        monkeypatch.setattr(lookups, "_MOST_LISTED", 1)
+        stand_in.search_error = error(400)
         stand_in.add("payment_intent", {})
     till.order["amount"] = amount
     with pytest.raises(stripe.StripeError):
         recover()
 
 
-def test_a_charge_is_found_on_a_busy_account(till, stand_in):
-    till.fail("saved 500")
-    for stand_in.clock_offset in [0] * 150 + [3600] * 1100:
-        stand_in.add("payment_intent", {})
+def fill(stand_in, seconds, kind="payment_intent"):
+    """Add an object of another customer at each of these seconds from now."""
+    for stand_in.clock_offset in seconds:
+        stand_in.add(kind, {})
+
+
+def test_200_lost_answers_on_a_busy_account_take_one_request_each(till, stand_in):
+    stand_in.faults["payment_intent"] = ["lost answer"] * 200
+    for number in range(200):
+        with pytest.raises(stripe.APIConnectionError):
+            till.run(number)
+    fill(stand_in, range(1500))
+    stand_in.posts.clear()
+    recovered = {answer.data["id"] for answer in recover_operations()}
+    assert recovered == {intent["id"] for intent in stand_in.all("payment_intent", status="succeeded")}
+    assert (len(recovered), len(stand_in.posts), stand_in.gets) == (200, 200, [])
+
+
+def test_a_lost_answer_is_replayed_while_lists_give_429(till, stand_in):
+    till.fail("lost answer")
+    stand_in.list_error = error(429)
     assert recover().data["status"] == "succeeded"
+
+
+def test_a_429_of_a_list_does_not_give_up_a_saved_500(till, stand_in):
+    till.fail("saved 500")
+    stand_in.list_error = error(429)
+    with pytest.raises(NotExecuted):
+        recover(hours=1)
+    stand_in.list_error = None
+    assert recover(hours=1).data["status"] == "succeeded"
+
+
+def test_a_call_whose_key_is_too_old_is_looked_up_and_not_sent(till, stand_in):
+    till.fail("lost answer")
+    stand_in.saved.clear()
+    assert (recover(hours=25).status, len(stand_in.posts)) == (201, 1)
+
+
+@pytest.mark.parametrize(("fault", "status"), [("lost answer", 201), ("lost request", 409)])
+def test_the_sweeper_sends_no_call_of_an_operation_with_a_void(stand_in, fault, status):
+    Till(stand_in, void=lambda op, number: op.finish(dict, status=409)).fail(fault)
+    assert (recover().status, len(stand_in.posts)) == (status, 1)
+
+
+def test_a_saved_500_is_found_without_search_among_twenty_payments_a_second(till, stand_in):
+    stand_in.search_error = error(400)
+    till.fail("saved 500")
+    fill(stand_in, sorted([*range(100)] * 20))
+    assert recover().data["status"] == "succeeded"
+    assert len(stand_in.gets) <= 8
+
+
+@pytest.mark.parametrize("offset", [-200, 10, 100, 3600])
+def test_a_saved_500_is_found_without_search_in_each_period(till, stand_in, offset):
+    stand_in.search_error, stand_in.clock_offset = error(400), offset
+    till.fail("saved 500")
+    fill(stand_in, [offset] * 120)
+    assert recover().data["status"] == "succeeded"
+
+
+@pytest.mark.parametrize("kind", ["payment_intent", "refund", "transfer"])
+def test_an_object_from_long_after_the_first_attempt_is_found_on_a_busy_account(till, stand_in, kind):
+    _, paid = stand_in.create_payment_intent(ORDER)
+    params = {
+        "payment_intent": ORDER,
+        "refund": {"payment_intent": paid["id"]},
+        "transfer": {"destination": "acct_open", "source_transaction": paid["latest_charge"]},
+    }
+    till.call = lambda op: getattr(till.stripe, f"{kind}s").create(op, "send", params[kind])
+    stand_in.clock_offset = 3600
+    till.fail("saved 500", kind=kind)
+    created = stand_in.all(kind)[-1]
+    fill(stand_in, range(3600, 5000), kind)
+    assert (recover().data, len(stand_in.gets)) == (created, 2)
+
+
+def test_a_lookup_that_finds_nothing_reads_a_bounded_number_of_pages(till, stand_in):
+    till.fail("saved 500 without effect")
+    fill(stand_in, range(3600))
+    with pytest.raises(stripe.APIError):
+        recover()
+    assert len(stand_in.gets) == 12
+
+
+@pytest.mark.parametrize("amount", [30, 2000], ids=["invalid", "valid"])
+def test_a_changed_request_gets_the_earlier_charge(till, amount):
+    till.fail("lost answer")
+    till.order["amount"] = amount
+    assert recover().data["amount"] == 1000
+
+
+@pytest.mark.parametrize("action", ["capture", "cancel"])
+def test_only_its_own_event_answers_a_request_with_a_saved_500(till, stand_in, action):
+    till.order["capture_method"] = "manual"
+    method = getattr(till.stripe.client.v1.payment_intents, action)
+    till.call = lambda op: till.stripe.call(op, action, method, Till.call(till, op)["id"])
+    till.fail("saved 500", kind=action)
+    with pytest.raises(stripe.APIError):
+        recover()
+    *others, own = stand_in.events
+    changes = [{"account": "acct_other"}, {"livemode": True}, {"created": 1}, {"request": None}]
+    assert not any(map(till.stripe.answer, others + [own | change for change in changes]))
+    assert till.stripe.answer(own)
+    assert [till.run().data] == stand_in.all("payment_intent")
+
+
+def test_no_event_answers_a_request_with_expand(till, stand_in):
+    params = {"email": "ann@example.com", "expand": ["tax"]}
+    till.call = lambda op: till.stripe.call(op, "customer", till.stripe.client.v1.customers.create, params)
+    till.fail("saved 500", kind="customer")
+    assert not till.stripe.answer(stand_in.events[-1])
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["begun with", "begun without"])
+def test_a_request_is_resumed_whether_or_not_its_event_was_recorded(till, stand_in, first):
+    create = till.stripe.client.v1.customers.create
+    methods = [create, partial(create)]  # A partial has no name, and so no event.
+    till.call = lambda op: till.stripe.call(op, "customer", methods[first], {"email": "ann@example.com"})
+    till.fail("lost answer", kind="customer")
+    methods.reverse()
+    assert [recover().data] == stand_in.all("customer")
+
+
+@pytest.mark.parametrize("name", ["customers.create", "invoices.pay", "payouts.create"])
+def test_the_sdk_has_the_methods_that_events_answer(till, name):
+    assert find_answering_event(attrgetter(name)(till.stripe.client.v1), [])
+
+
+def test_an_event_answers_a_payment_that_requires_capture(till, stand_in):
+    till.order["capture_method"] = "manual"
+    till.fail("saved 500")
+    assert till.stripe.answer(stand_in.events[-1])
+    assert till.run().data["status"] == "requires_capture"
+
+
+def test_a_thin_event_answers_nothing(till):
+    parsed = stripe.v2.core.EventNotification(THIN_EVENT, till.stripe.client)
+    assert [till.stripe.answer(each) for each in (THIN_EVENT, parsed)] == [False, False]
+
+
+@pytest.mark.parametrize("wrong", [{"object": {"object": "refund"}}, {"object": "refund"}, {"data": []}, b"{}", None])
+def test_what_is_no_event_is_refused(till, wrong):
+    with pytest.raises(TypeError, match="whole event"):
+        till.stripe.answer(wrong)
+
+
+@pytest.mark.parametrize(
+    ("code", "is_logged"), [("parameter_unknown", True), (None, True), ("amount_too_small", False)]
+)
+def test_only_a_mistake_of_the_shop_is_logged_beside_its_decline(till, stand_in, caplog, code, is_logged):
+    stand_in.faults["payment_intent"] = [error(400, code, param="colour")]
+    assert till.run().status == 402
+    assert ("parameter 'colour'" in caplog.text) == is_logged
+
+
+def test_a_tunnel_that_the_proxy_refuses_is_not_executed(stand_in):
+    with pytest.raises(NotExecuted):  # The stand-in knows no CONNECT.
+        Till(stand_in, stand_in.url.replace("http:", "https:"), proxy=stand_in.url).run()
 
 
 def test_an_intent_that_the_browser_will_confirm_is_found(till):

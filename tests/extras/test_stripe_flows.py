@@ -21,7 +21,7 @@ from example_project.marketplace.models import Payment, Refund
 from tests.support.servers import served
 
 from .stripe_fixtures import shared_stand_in, stand_in
-from .stripe_stand_in import error
+from .stripe_stand_in import THIN_EVENT, error
 
 __all__ = ["shared_stand_in", "stand_in"]
 
@@ -269,3 +269,34 @@ def test_an_unsigned_event_settles_no_payment(shop):
     shop.post("payments/", token="sepa")
     assert shop.http.post("events/", json=shop.settle()[-1]).is_client_error
     assert Payment.objects.get().status == "processing"
+
+
+@pytest.mark.parametrize("source", ["list", "event"])
+@pytest.mark.parametrize(("status", "responses"), [("canceled", [402]), ("processing", [409, 503])])
+def test_an_unpaid_intent_that_a_500_has_left_pays_no_seller(shop, stand_in, source, status, responses):
+    stand_in.faults["payment_intent"] = ["saved 500 without effect"]
+    assert buy_from("acct_open")(shop).status_code == 503
+    ((params, _),) = stand_in.saved.values()
+    stand_in.advance(stand_in.add("payment_intent", params, status="requires_confirmation"), status)
+    if source == "list":
+        shop.sweep()
+    else:
+        shop.deliver()
+    assert shop.retry().status_code in responses
+    assert "transfer" not in stand_in.posts
+
+
+def test_the_receiver_accepts_a_thin_event(shop):
+    shop.deliver([THIN_EVENT])
+    assert shop.webhook_statuses == {200}
+
+
+@pytest.mark.parametrize("end", ["succeeded", "canceled"])
+def test_the_receiver_books_an_authorization_and_its_end(shop, stand_in, end):
+    shop.post("payments/", token="3ds")
+    booked = []
+    for status in ("payment_failed", "requires_capture", end, "requires_capture"):  # The last event is late.
+        stand_in.advance(*stand_in.all("payment_intent"), status)
+        shop.deliver()
+        booked.append(Payment.objects.get().status)
+    assert booked == ["failed", "requires_capture", end, end]

@@ -132,6 +132,75 @@ def test_a_refused_connection_is_not_executed(client, bank):
     assert raised.value.result == {"status_code": None, "body": None}
 
 
+@pytest.mark.parametrize("options", [{"json": {"amount": object()}}, {"headers": {"Authorization": "secret\n"}}])
+def test_a_request_that_cannot_be_built_is_not_executed(client, bank, options):
+    bank.server_activate()
+    with pytest.raises(NotExecuted):
+        pay(client, bank, **options)
+
+
+@pytest.mark.parametrize("scheme", ["", "htp://", "https://"], ids=["no scheme", "wrong scheme", "silent handshake"])
+def test_an_address_that_takes_no_request_is_not_executed(client, bank, scheme):
+    bank.server_activate()
+    bank.url = bank.url.replace("http://", scheme) + "/a b"
+    with pytest.raises(NotExecuted):
+        pay(client, bank, timeout=0.1)
+
+
+def test_a_failed_handshake_is_not_executed(client, bank):
+    bank.finish_request = lambda connection, _: (connection.recv(9999), connection.sendall(b"This is not TLS."))
+    bank.plan(201)
+    bank.url = bank.url.replace("http:", "https:")
+    with pytest.raises(NotExecuted):
+        pay(client, bank)
+
+
+@pytest.fixture(params=["httpx", "requests"])
+def proxied_client(request, bank):
+    """The bank is its own proxy, and refuses tunnels."""
+    if request.param == "httpx":
+        client = httpx.Client(proxy=bank.url, trust_env=False)
+    else:
+        client = requests.Session()
+        client.trust_env, client.proxies = False, {"all": bank.url}
+    with client:
+        yield client
+
+
+@pytest.mark.parametrize("proxy", ["down", "refusing"])
+def test_a_request_without_a_tunnel_is_not_executed(proxied_client, bank, proxy):
+    if proxy == "refusing":
+        bank.plan(201)
+    bank.url = bank.url.replace("http:", "https:")
+    with pytest.raises(NotExecuted):
+        pay(proxied_client, bank)
+
+
+@pytest.mark.parametrize("fault", ["reset", "close"])
+def test_a_proxy_that_fails_after_sending_is_unknown(proxied_client, bank, fault):
+    bank.plan(fault)
+    with pytest.raises(NETWORK_ERRORS):
+        pay(proxied_client, bank)
+
+
+def test_a_reset_is_unknown_while_an_earlier_refused_connection_is_handled(client, bank):
+    try:
+        pay(client, bank)
+    except NotExecuted:
+        bank.plan("reset")
+        with pytest.raises(NETWORK_ERRORS):
+            pay(client, bank)
+    assert len(bank.keys) == 1
+
+
+def test_an_invalid_request_in_a_response_hook_is_unknown(client, bank):
+    hooks = client.event_hooks if isinstance(client, httpx.Client) else client.hooks
+    hooks["response"].append(lambda response, **_: (response.close(), client.post("/audit")))
+    bank.plan(201)
+    with pytest.raises(NETWORK_ERRORS):
+        pay(client, bank)
+
+
 @pytest.mark.parametrize("status", [303, 307, 400, 409, 500, 503])
 def test_a_redirect_or_an_unnamed_status_is_unknown(client, bank, status):
     bank.plan(status)
