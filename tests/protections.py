@@ -108,6 +108,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("operations/resolving.py", "found = _look_up(", "found = None if is_retry else _look_up("),
         Edit("claims/claiming.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),
     ),
+    "canceled intent": (Edit("stripe/outcomes.py", 'if found["status"] == "canceled":', "if False:"),),
     "derived key": (
         Edit("core/derivation.py", "framed_digest(_PURPOSE, *parts.values())", '__import__("secrets").token_bytes(32)'),
     ),
@@ -150,6 +151,7 @@ EXPECTED_IN = {
     "announcement of a call": "tests/integration/operations/test_steps.py",
     "doubt of an earlier attempt": "tests/integration/recovery/test_open_calls.py",
     "recovery beside retries": "tests/integration/recovery/test_properties.py",
+    "canceled intent": "tests/extras/test_stripe_flows.py",
     "derived key": "tests/unit/test_derivation.py",
     "isolation check": "tests/concurrency/test_isolation.py",
     "end of an asynchronous view": "tests/concurrency/test_async_views.py",
