@@ -14,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, MayNotSendAgain, MisusedOperation, NotExecuted, operation
+from django_idempotency.signatures import StripeSignature
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.stripe import Stripe, lookups
 from django_idempotency.stripe.events import find_answering_event
@@ -296,6 +297,11 @@ def test_an_event_answers_a_payment_that_requires_capture(till, stand_in):
     till.fail("saved 500")
     assert till.stripe.answer(stand_in.events[-1])
     assert till.run().data["status"] == "requires_capture"
+
+
+def test_the_installed_sdk_accepts_the_signature_of_a_test_event():
+    headers = StripeSignature("whsec_for_tests").sign(b"{}", {})
+    assert stripe.WebhookSignature.verify_header("{}", headers["Stripe-Signature"], "whsec_for_tests")
 
 
 def test_a_thin_event_answers_nothing(till):
