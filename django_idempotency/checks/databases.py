@@ -13,6 +13,7 @@ from django.db.migrations.loader import MigrationLoader
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from ..core.wording import advise_to_migrate, in_seconds
+from ..http.special_cases.forms import polls_on_double_click
 from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ..retention.intervals import alarming_reach, needed_reach
 from ..retention.partitions import read_reach
@@ -144,7 +145,8 @@ def _server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[Che
             f"As a superuser, in this database: GRANT EXECUTE ON FUNCTION {server.denied_for_standby} TO that role.",
         )
     yield from isolation("E034", alias, server.isolation, policies)
-    longest = max((policy.max_wait for policy in _on(alias, policies)), default=timedelta(0))
+    lock_waits = [policy.max_wait for policy in _on(alias, policies) if not polls_on_double_click(policy)]
+    longest = max(lock_waits, default=timedelta(0))
     if longest >= 2 * server.deadlock_timeout:
         yield found(
             "W038",

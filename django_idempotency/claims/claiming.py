@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from math import inf
-from time import monotonic
+from math import ceil, inf
+from time import monotonic, sleep
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
@@ -29,7 +29,7 @@ from ..core.operations import registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
-from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
+from ..core.states import ClaimAnswer, ClaimRow, IdempotencyMode, Record, RecordedResponse, Verdict
 from ..encryption import require_key
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
@@ -54,6 +54,9 @@ CLAIMS: dict[IdempotencyMode, type[AtomicClaim | LeasedClaim | PhasedClaim]] = {
     IdempotencyMode.LEASED: LeasedClaim,
     IdempotencyMode.PHASED: PhasedClaim,
 }
+
+_POLL_INTERVAL = 0.1
+"""Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
 
 
 @dataclass
@@ -90,9 +93,12 @@ class Replay:
     response: RecordedResponse
 
 
-def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions) -> Replay | Claim:
+def claim_key(
+    request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions, *, wait: float = 0.0
+) -> Replay | Claim:
     """Claim the key of ``request``, so that its handler may run, or return the recorded response.
 
+    :param wait: in LEASED and PHASED mode, the seconds to wait for a running request with the same key.
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
     alias, row = database_for(policy, request.scope), _build_row(request, policy)
@@ -103,7 +109,7 @@ def claim_key(request: KeyedRequest, policy: ResolvedPolicy, transactions: Reque
         attempt.guard_connections()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
-            replay = _claim_or_replay(attempt, request)
+            replay = _claim_or_replay(attempt, request, wait)
             hit_failpoint("after_claim")
         if replay is not None and not _is_inside_claim(attempt):
             require_replicated(attempt.connection)
@@ -199,9 +205,9 @@ def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
     return None if record is None else _read_replay(record, attempt, request)
 
 
-def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
+def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Replay | None:
     """Return the recorded response, or None if this request owns the key now and its handler may run."""
-    answer = attempt.try_claim()
+    answer = _claim_when_free(attempt, request, wait)
     primaries[attempt.connection] = answer.primary
     if answer.verdict is Verdict.WAITED:
         raise InProgress
@@ -229,6 +235,27 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
         raise InProgress
     attempt.prepare_handler(arrival)
     return None
+
+
+def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
+    """Try to claim until no other request runs under the key, or for about ``wait`` seconds.
+
+    A committed claim holds no lock to wait for, so this polls. No transaction is open during the pauses.
+    """
+    answer = attempt.try_claim()
+    for _ in range(ceil(wait / _POLL_INTERVAL)):
+        if answer.record is None or not _is_running(answer.record):
+            break
+        _check_same_request(answer.record, attempt, request)
+        sleep(_POLL_INTERVAL)
+        answer = attempt.try_claim()
+    return answer
+
+
+def _is_running(record: Record) -> bool:
+    if record.response is not None or record.held_reason:
+        return False
+    return record.lease_left is not None and record.lease_left > 0
 
 
 def database_for(policy: ResolvedPolicy, scope: str) -> str:

@@ -66,7 +66,8 @@ class IdempotencyPolicy:
     :param lease: how long a claim is valid without renewal. If you set it, here or in the settings, it also replaces
         RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
-        the other modes it gets 409 at once.
+        the other modes it gets 409 at once, unless the key is ``from_form``. Such a form waits too, and for at least
+        five seconds if its view does not set this field.
     :param retention: how long a sealed record answers retries; at most the setting MAX_RETENTION.
     :param outcomes: which responses are recorded, and which release the key.
     :param max_response_bytes: the largest body that is recorded. 0 records none: retries get response-not-stored.

@@ -59,7 +59,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
 
     # Claim.
     adapter.prepare_claim(plan, keyed)
-    claim = claim_key(keyed, plan.policy, adapter.transactions)
+    claim = claim_key(keyed, plan.policy, adapter.transactions, wait=plan.double_click_wait)
     if isinstance(claim, Replay):
         return plan.replay(claim.response, plan.policy, adapter.request)
     adapter.claim = claim

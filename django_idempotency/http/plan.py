@@ -14,6 +14,7 @@ from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..core.states import RecordedResponse
 from .responses import capture, replay
+from .special_cases.forms import choose_double_click_wait
 
 
 @dataclass(frozen=True)
@@ -22,6 +23,7 @@ class Plan:
 
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
+    :param double_click_wait: the seconds that a duplicate waits for a running request in LEASED or PHASED mode.
     """
 
     policy: ResolvedPolicy
@@ -32,6 +34,7 @@ class Plan:
     capture: Callable[[HttpResponseBase, ResolvedPolicy], RecordedResponse]
     replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
     refuses_method: bool = False
+    double_click_wait: float = 0.0
 
 
 def plan_for(
@@ -57,6 +60,7 @@ def plan_for(
             is_webhook=isinstance(resolved.fingerprint, EventRules),
             capture=capture,
             replay=replay,
+            double_click_wait=choose_double_click_wait(policy, resolved),
         )
     elif resolved.verify is not None and (usual := plan_for(policy, view, min(resolved.methods), action)):
         plan = replace(usual, refuses_method=True)  # Not cached, because a client can invent any number of methods.

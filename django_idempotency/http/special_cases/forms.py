@@ -1,4 +1,4 @@
-"""Find the errors of the forms on a page, whose status does not show them."""
+"""What pages with forms need: a second click must wait, and the status of a page does not show its errors."""
 
 from __future__ import annotations
 
@@ -12,7 +12,31 @@ from django.http import (
     HttpRequest,
 )
 
+from ...core.policy import IdempotencyPolicy, ResolvedPolicy
+from ...core.states import IdempotencyMode
 from ...internals.django.responses import has_been_validated
+from ...keys import from_form
+
+_DOUBLE_CLICK_WAIT = 5.0
+"""Seconds. The setting MAX_WAIT is meant for locks in the database, and a card payment can take longer."""
+
+
+def polls_on_double_click(policy: ResolvedPolicy) -> bool:
+    """Return ``True`` if a duplicate polls for the response to the first request, ``False`` otherwise.
+
+    The client of an API retries after a 409. A browser shows it, and discards the response to the first click. In
+    ATOMIC mode, each duplicate waits for a lock in the database instead.
+    """
+    return policy.key is from_form and policy.mode is not IdempotencyMode.ATOMIC
+
+
+def choose_double_click_wait(declared: IdempotencyPolicy, policy: ResolvedPolicy) -> float:
+    """Return for how many seconds a duplicate polls."""
+    if not polls_on_double_click(policy):
+        return 0.0
+    if declared.max_wait is not None:
+        return declared.max_wait.total_seconds()
+    return max(_DOUBLE_CLICK_WAIT, policy.max_wait.total_seconds())
 
 
 def find_form_errors(request: HttpRequest, context: Any) -> Iterator[bool]:

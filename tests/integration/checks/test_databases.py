@@ -10,10 +10,12 @@ from django.db import connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
 from django.test import override_settings
 
+from django_idempotency import IdempotencyMode
 from django_idempotency.checks import check_databases, find_health_faults
 from django_idempotency.checks.databases import _cover
 from django_idempotency.checks.health import HEALTH
 from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_form
 from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
@@ -243,6 +245,13 @@ class TestDatabases:
         assert of_database() == []
         of_views(idempotent_view(scope=by_header, max_wait=timedelta(seconds=0.9))(plain_view))
         assert ids(of_database()) == {"W038"}
+
+    def test_a_form_that_polls_may_wait_for_longer_than_a_lock(self, cursor, of_views):
+        cursor.execute("SET LOCAL statement_timeout = '5s'")
+        of_views(
+            idempotent_view(key=from_form, mode=IdempotencyMode.LEASED, max_wait=timedelta(seconds=10))(plain_view)
+        )
+        assert of_database() == []
 
     def test_a_wait_that_ends_as_if_the_store_were_down(self, cursor, of_views, settings):
         cursor.execute("SET LOCAL statement_timeout = '1500ms'")
