@@ -34,6 +34,7 @@ INSTALLED_APPS = [
     "django_idempotency",
     "example_project.payments",
     "example_project.marketplace",
+    "example_project.bookshop",
 ]
 
 MIDDLEWARE = [
@@ -121,7 +122,7 @@ WEBHOOK_SECRETS = env.dict(
 PROCESSOR_URL = env.str("PROCESSOR_URL", default="")
 PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
 
-# With a key, /marketplace/ takes payments through Stripe. That needs the extra "stripe".
+# With a key, /marketplace/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
 STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
 STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
 STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")

@@ -1,0 +1,100 @@
+"""The operations that call Stripe.
+
+In your project, name this module ``operations``. Here, every sweeper would then need the extra ``stripe``, so they find
+it through the URLs instead.
+"""
+
+from __future__ import annotations
+
+import time
+from datetime import timedelta
+from typing import Any
+from urllib.parse import urljoin
+
+from celery import shared_task
+from django.conf import settings
+from django.urls import reverse
+
+from django_idempotency.functions import once
+from django_idempotency.operations import Answer, Declined, Op, operation
+from django_idempotency.stripe import Stripe
+from django_idempotency.tasks import IdempotentTask
+
+from . import orders
+from .models import Order, Product
+
+STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
+
+PRICE = 2000
+"""Of a book, and of a month in the club, in euro cents."""
+
+
+@operation("bookshop.start_checkout", systems=STRIPE.systems)
+def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
+    order = op.phase("order", lambda: Order.objects.create(owner_id=owner, product=product).pk)
+    order_page = urljoin(site, reverse("bookshop:order", args=[order]))
+    params = op.phase("params", lambda: describe_session(order, product, order_page))
+    try:
+        session = STRIPE.call(op, "session", STRIPE.client.v1.checkout.sessions.create, params)
+    except Declined:
+        return op.finish(lambda: orders.advance(order, "failed"), status=303, headers=[("Location", order_page)])
+
+    def save_session() -> None:
+        Order.objects.filter(pk=order).update(session=session["id"])
+
+    return op.finish(save_session, status=303, headers=[("Location", session["url"])])
+
+
+def describe_session(order: str, product: str, order_page: str) -> dict[str, Any]:
+    price = {"currency": "eur", "unit_amount": PRICE, "product_data": {"name": Product(product).label}}
+    params = {"mode": "payment", "success_url": order_page, "expires_at": int(time.time()) + 2 * 3600}
+    if product == Product.CLUB:
+        price["recurring"] = {"interval": "month"}
+        params["mode"] = "subscription"
+        params["subscription_data"] = {"metadata": {"order": order}}
+    params["line_items"] = [{"price_data": price, "quantity": 1}]
+    return params
+
+
+@shared_task(base=IdempotentTask, autoretry_for=(Exception,), give_up_after=timedelta(hours=13))
+@once(key="{order}:{month}")
+@operation("bookshop.renew", systems=STRIPE.systems, give_up_after=timedelta(hours=12))
+def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer:
+    is_new = op.phase("begin", lambda: orders.begin_renewal(order, month))
+    if not is_new:  # A unique row remembers the month after its key has expired.
+        return op.finish(lambda: None, status=200)
+    params = describe_charge(customer, card) | {"metadata": {"renews": order}}
+    try:
+        intent = STRIPE.payment_intents.create(op, "charge", params)
+    except Declined as declined:
+        code = declined.result["code"]
+        return op.finish(lambda: {"code": code}, status=402)
+    return op.finish(lambda: orders.record_renewal(intent))
+
+
+@operation("bookshop.charge_promptly", systems=STRIPE.systems)
+def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
+    intents = STRIPE.client.v1.payment_intents
+    params = describe_charge(customer, card) | {"capture_method": "manual"}
+    try:
+        intent = STRIPE.payment_intents.create(op, "authorize", params)
+        is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))
+        if is_late:
+            STRIPE.call(op, "cancel", intents.cancel, intent["id"])
+            return op.finish(lambda: orders.advance(order, "failed"), status=402)
+        STRIPE.call(op, "capture", intents.capture, intent["id"])
+    except Declined:
+        return op.finish(lambda: orders.advance(order, "failed"), status=402)
+    return op.finish(lambda: orders.advance(order, "paid"))
+
+
+def describe_charge(customer: str, card: str) -> dict[str, Any]:
+    """Return the parameters that charge a saved card."""
+    return {
+        "amount": PRICE,
+        "currency": "eur",
+        "customer": customer,
+        "payment_method": card,
+        "confirm": True,
+        "off_session": True,
+    }

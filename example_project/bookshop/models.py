@@ -1,0 +1,57 @@
+from __future__ import annotations
+
+from uuid import uuid4
+
+from django.conf import settings
+from django.db import models
+
+
+def make_order_id() -> str:
+    return uuid4().hex
+
+
+class Product(models.TextChoices):
+    BOOK = "book", "One book"
+    CLUB = "club", "The book club"
+
+
+class Order(models.Model):
+    id = models.CharField(max_length=32, primary_key=True, default=make_order_id)
+    owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
+    product = models.CharField(max_length=20, choices=Product.choices)
+    status = models.CharField(max_length=20, default="open")
+    session = models.CharField(max_length=255, null=True, unique=True, help_text="The id of its Checkout Session.")
+    created_at = models.DateTimeField(auto_now_add=True)
+
+    def __str__(self) -> str:
+        return self.pk
+
+
+class Shipment(models.Model):
+    order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="shipments")
+
+    def __str__(self) -> str:
+        return f"Shipment of {self.order_id}"
+
+
+class Credit(models.Model):
+    """One paid month of the book club."""
+
+    order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="credits")
+    paid_by = models.CharField(max_length=255, unique=True, help_text="The id of an invoice or a payment intent.")
+
+    def __str__(self) -> str:
+        return self.paid_by
+
+
+class Renewal(models.Model):
+    """A month that the shop has begun to charge by itself, without a subscription at Stripe."""
+
+    order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="renewals")
+    month = models.CharField(max_length=7)
+
+    class Meta:
+        constraints = (models.UniqueConstraint(fields=["order", "month"], name="one_renewal_a_month"),)
+
+    def __str__(self) -> str:
+        return f"Renewal of {self.order_id} for {self.month}"

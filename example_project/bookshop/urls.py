@@ -1,0 +1,11 @@
+from django.urls import path
+
+from . import views
+
+app_name = "bookshop"
+
+urlpatterns = [
+    path("", views.buy, name="buy"),
+    path("orders/<slug:pk>/", views.show_order, name="order"),
+    path("events/", views.stripe_event),
+]

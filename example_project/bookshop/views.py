@@ -1,0 +1,62 @@
+from __future__ import annotations
+
+import json
+import logging
+
+import stripe
+from django import forms
+from django.conf import settings
+from django.contrib.auth.decorators import login_required
+from django.http import HttpRequest, HttpResponse
+from django.shortcuts import get_object_or_404
+from django.template.response import TemplateResponse
+from django.views.decorators.cache import never_cache
+
+from django_idempotency import IdempotencyMode
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_body, from_form
+from django_idempotency.signatures import StripeSignature
+from django_idempotency.webhooks import webhook_policy
+
+from . import orders
+from .checkout import STRIPE, start_checkout
+from .events import handle_event
+from .models import Order, Product
+
+logger = logging.getLogger(__name__)
+
+
+class OrderForm(forms.Form):
+    product = forms.ChoiceField(choices=Product.choices)
+
+
+@never_cache
+@login_required(login_url="rest_framework:login")
+@idempotent_view(key=from_form, mode=IdempotencyMode.PHASED)
+def buy(request: HttpRequest) -> HttpResponse:
+    form = OrderForm(request.POST or None)
+    if form.is_valid():
+        start_checkout(**form.cleaned_data | {"owner": request.user.pk, "site": request.build_absolute_uri("/")})
+        return HttpResponse()  # The response gets the status and the Location of the operation.
+    return TemplateResponse(request, "bookshop/buy.html", {"form": form})
+
+
+@never_cache
+@login_required(login_url="rest_framework:login")
+def show_order(request: HttpRequest, pk: str) -> HttpResponse:
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    if order.status == "open" and order.session:
+        try:
+            session = STRIPE.client.v1.checkout.sessions.retrieve(order.session)
+        except stripe.StripeError:
+            logger.exception("Order %s has to wait for its webhook.", order.pk)
+        else:
+            orders.record_session(session.to_dict())
+            order.refresh_from_db()
+    return TemplateResponse(request, "bookshop/order.html", {"order": order})
+
+
+@idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))
+def stripe_event(request: HttpRequest) -> HttpResponse:
+    handle_event(json.loads(request.body))
+    return HttpResponse()

@@ -1,0 +1,13 @@
+import warnings
+
+from example_project.settings import *  # noqa: F403
+from example_project.settings import INSTALLED_APPS
+
+# Django 5.2 warns of a form in the admin of dj-stripe.
+warnings.filterwarnings("ignore", "The default scheme will be changed")
+
+INSTALLED_APPS = [*INSTALLED_APPS, "djstripe"]
+DJSTRIPE_FOREIGN_KEY_TO_FIELD = "id"
+STRIPE_LIVE_MODE = False
+STRIPE_TEST_SECRET_KEY = "sk_test_" + "0" * 24
+MIGRATION_MODULES = {"djstripe": None}  # Creating its tables from the models is much faster.

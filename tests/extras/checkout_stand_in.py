@@ -1,0 +1,59 @@
+"""The stand-in for Stripe, with Checkout Sessions, invoices, saved cards, and what dj-stripe retrieves."""
+
+import time
+from urllib.parse import urlsplit
+
+from .stripe_stand_in import Handler, StandIn, error
+
+ACCOUNT = {"id": "acct_shop", "object": "account", "type": "standard", "settings": {"branding": {}}}
+
+
+class CheckoutStandIn(StandIn):
+    def __init__(self):
+        super().__init__()
+        self.RequestHandlerClass = CheckoutHandler
+
+    def post(self, kind, params, key):
+        if kind == "session":
+            lifetime = int(params["expires_at"]) - time.time() - self.clock_offset
+            if not 30 * 60 <= lifetime <= 24 * 3600:
+                return error(400, param="expires_at")
+        return super().post(kind, params, key)
+
+    def create_session(self, params):
+        session = self.add("checkout.session", params, status="open", payment_status="unpaid", customer=None)
+        self.events.pop()  # Stripe has no event for a new session.
+        session.update(url=f"{self.url}/pay/{session['id']}", success_url=params["success_url"], mode=params["mode"])
+        self.subscription_metadata = {"order": params.get("subscription_data[metadata][order]")}
+        return 200, session
+
+    def complete(self, session, payment_status="paid"):
+        self.change(session, "completed", status="complete", payment_status=payment_status)
+
+    def pay_invoice(self, billing_reason):
+        """Pay an invoice for the subscription of the latest session."""
+        parent = {"type": "subscription_details", "subscription_details": {"metadata": self.subscription_metadata}}
+        customer = self.add("customer", {"metadata": {}})
+        invoice = self.add("invoice", {}, billing_reason=billing_reason, parent=parent, customer=customer["id"])
+        self.change(invoice, "paid", status="paid")
+        return invoice
+
+    def create_payment_intent(self, params):
+        return super().create_payment_intent(params | {"confirmation_token": params["payment_method"]})
+
+
+class CheckoutHandler(Handler):
+    def do_GET(self):  # noqa: N802 - the name that http.server calls
+        name = urlsplit(self.path).path.rpartition("/")[2]
+        if self.server.faults.get("retrieve"):
+            self.respond(*self.server.faults["retrieve"].pop(0))
+        elif name in ("account", ACCOUNT["id"]):
+            self.respond(200, ACCOUNT)
+        elif name in self.server.objects:
+            self.respond(200, self.server.objects[name])
+        else:
+            super().do_GET()
+
+    def read(self, form):
+        kind, params = super().read(form)
+        return kind.removeprefix("checkout/"), params
