@@ -28,7 +28,13 @@ from .reports import Options, Output
 
 _SPAN = re.compile(r"(\d{1,5})([mhd])")
 _UNITS = {"m": "minutes", "h": "hours", "d": "days"}
-_DEFAULT_LIMIT = 20
+
+
+class _Default(int):
+    """Tells the default of an option from the same number on the command line."""
+
+
+_DEFAULT_LIMIT = _Default(20)
 
 
 @dataclass
@@ -63,6 +69,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=int,
+        default=_DEFAULT_LIMIT,
         metavar="N",
         help=f"how many of each kind are listed (default: {_DEFAULT_LIMIT}, or all with --against and --json)",
     )
@@ -90,15 +97,13 @@ def run(output: Output, options: Options) -> None:
     compared."""
     if all(options.get(name) is None for name in ("against", "column", "step", "field")):
         _list_duplicates(output, options)
-    elif options["json"] and options["limit"] is None:  # A program may act on each finding.
+    elif options["json"] and options["limit"] is _DEFAULT_LIMIT:  # A program may act on each finding.
         unaccounted.run(output, options, limit=None)
     else:
         unaccounted.run(output, options, limit=_get_limit(options))
 
 
 def _get_limit(options: Options) -> int:
-    if options["limit"] is None:
-        return _DEFAULT_LIMIT
     return max(int(options["limit"]), 0)
 
 
