@@ -5,7 +5,7 @@ from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import Decision, OutcomeRules
 from .core.policy import BodyCodec, IdempotencyPolicy
 from .core.states import IdempotencyMode
-from .core.value_types import register_type
+from .core.values.registry import register_type
 
 __version__ = "0.3.0"
 

@@ -36,7 +36,7 @@ from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
 from .core.states import IdempotencyMode, RecordedResponse
-from .core.values import as_stored
+from .core.values.codec import as_stored
 from .failpoints import hit_failpoint
 from .internals.django import db
 from .internals.django.db import within_test_case

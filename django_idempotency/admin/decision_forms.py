@@ -12,9 +12,9 @@ from django.contrib import messages
 from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
-from ..core.documents import NotStorable, as_document
 from ..core.operations import Happened
 from ..core.states import ClaimVersion, IdempotencyMode
+from ..core.values.documents import NotStorable, as_document
 from ..operations.answers import WITHOUT_CONTENT
 from ..recovery import decisions
 from ..recovery.display import ON_SCREEN

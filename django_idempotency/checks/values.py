@@ -18,10 +18,10 @@ from django.core.checks import CheckMessage
 from django.urls import get_resolver
 
 from ..core.arguments import signature_of
-from ..core.classes import can_rebuild, is_pydantic
-from ..core.money import find_money_type
-from ..core.value_types import class_named, find_class_name, find_functions
-from ..core.values import KEPT_IN_CLASSES
+from ..core.values.classes import can_rebuild, is_pydantic
+from ..core.values.codec import KEPT_IN_CLASSES
+from ..core.values.money import find_money_type
+from ..core.values.registry import class_named, find_class_name, find_functions
 from ..functions import registered_functions
 from ..recovery.loading import load_operations
 from .ids import found

@@ -16,11 +16,11 @@ from string import Formatter
 from typing import Any
 from urllib.parse import quote
 
-from .documents import NotStorable, as_document
 from .keys import MAX_KEY_LENGTH, check_key, framed_digest
-from .money import AMOUNTS, MONEY_TYPES, find_money_type
 from .policy import PolicyError
-from .values import Encoded, decode, encode_arguments
+from .values.codec import Encoded, decode, encode_arguments
+from .values.documents import NotStorable, as_document
+from .values.money import AMOUNTS, MONEY_TYPES, find_money_type
 
 _IMPLICIT = frozenset({"self", "cls"})
 

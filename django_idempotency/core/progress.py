@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any
 
-from .documents import sorted_by_name
-from .values import Encoded, decode, encode
+from .values.codec import Encoded, decode, encode
+from .values.documents import sorted_by_name
 
 RESULT_NOT_STORABLE = "not storable"
 """In place of the result of a call that has answered, and is not done because its result could not be stored."""

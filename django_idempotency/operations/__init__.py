@@ -2,8 +2,8 @@
 
 from ..claims.hold_reasons import MisusedOperation
 from ..core.derivation import derive_key
-from ..core.documents import NotStorable
 from ..core.operations import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
+from ..core.values.documents import NotStorable
 from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, NotExecuted, OperationChanged
 from .declare import Operation, operation
 from .steps import Op

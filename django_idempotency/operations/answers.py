@@ -11,13 +11,13 @@ from typing import Any
 from ..claims.hold_reasons import name_step
 from ..claims.packing import note_operation
 from ..core.causes import Cause
-from ..core.documents import NotStorable
 from ..core.errors import LoggableError, NeedsReview, without_arguments
 from ..core.operations import CallOptions, Definition
 from ..core.policy import ResolvedPolicy
 from ..core.progress import Step
 from ..core.states import RecordedResponse
-from ..core.values import Encoded, as_stored, decode, encode
+from ..core.values.codec import Encoded, as_stored, decode, encode
+from ..core.values.documents import NotStorable
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""

@@ -11,12 +11,12 @@ from django.db import connections
 from ..awaiting import awaited
 from ..claims.hold_reasons import UnansweredCall, UnexecutedCall
 from ..claims.phased import PhasedClaim
-from ..core.documents import NotStorable
 from ..core.errors import OutcomeUnknown
 from ..core.open_calls import find_backoff, time_until_given_up
 from ..core.operations import CallOptions
 from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
+from ..core.values.documents import NotStorable
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
 from ..storage.transaction_state import is_autocommit_off

@@ -13,12 +13,12 @@ from ..awaiting import awaited
 from ..claims.hold_reasons import MisusedOperation, NotKnownYet, Origin, UndecidableCall, build_reason, name_step
 from ..claims.phased import PhasedClaim
 from ..core.causes import Cause
-from ..core.documents import NotStorable
 from ..core.open_calls import NextStep, decide_next_step
 from ..core.operations import Definition, DidNotHappen, Happened, RecordWithCall, Resolution, Resolver, Unknown
 from ..core.progress import Step
 from ..core.states import Record
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
+from ..core.values.documents import NotStorable
 from ..failpoints import hit_failpoint
 from ..storage.connecting import repeat_if_broken
 from .answers import ResultNotStorable, refuse_resend

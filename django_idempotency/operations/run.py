@@ -11,11 +11,11 @@ from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
-from ..core.documents import NotStorable
 from ..core.errors import NeedsReview, OutcomeUnknown
 from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
+from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
 from .resolving import settle_open_call
 from .steps import Op, require_known_path

@@ -25,7 +25,7 @@ from ..core.open_calls import may_send_again, overdue
 from ..core.operations import CallOptions, Definition, UnknownCode
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import RecordedResponse
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
 from ..tracing import trace_step
 from .answers import (
     Answer,

@@ -18,10 +18,10 @@ from django.db import connections, transaction
 from ..conf import current
 from ..core.causes import Cause, Reason
 from ..core.contexts import contextmanager
-from ..core.documents import as_document
 from ..core.operations import Happened
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
+from ..core.values.documents import as_document
 from ..internals.asgiref import shield_coroutines
 from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response

@@ -17,7 +17,7 @@ from ..core.errors import InProgress
 from ..core.operations import Happened, RecordWithCall
 from ..core.pasted import as_id
 from ..core.states import Record
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
 from ..internals.asgiref import shield_coroutines
 from ..storage import Store, store_for
 from ..storage.backlog import find_by_open_call

@@ -14,7 +14,7 @@ from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
 from ..core.operations import DidNotHappen, Happened, Resolver, Unknown, registry
-from ..core.values import as_stored
+from ..core.values.codec import as_stored
 from ..operations import Declined, Op
 from ..operations.resolving import ask_resolver
 

@@ -9,8 +9,8 @@ from djmoney.money import Money
 
 from django_idempotency import register_type
 from django_idempotency.core.errors import KeyReused
-from django_idempotency.core.value_types import UnknownType
-from django_idempotency.core.values import as_stored, decode, encode
+from django_idempotency.core.values.codec import as_stored, decode, encode
+from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from tests.support.values import answer_twice, echo, own_types

@@ -7,7 +7,7 @@ from ninja import Schema
 from pydantic import BaseModel, ConfigDict, Field, HttpUrl, RootModel, computed_field
 
 from django_idempotency import register_type
-from django_idempotency.core.values import as_stored
+from django_idempotency.core.values.codec import as_stored
 from django_idempotency.operations import NotStorable
 from tests.support.values import echo, own_types
 

@@ -16,7 +16,7 @@ PACKAGE = Path(__file__).resolve().parents[2] / "django_idempotency"
 DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict", "_fields", "_exit", "_replace"}
 """Of Django's models, of named tuples, and of os."""
 
-EXEMPT = {("core/values.py", "_committed")}
+EXEMPT = {("core/values/codec.py", "_committed")}
 """core/ may not import internals/, and nothing public says whether a FieldFile is saved."""
 
 _LISTS = {

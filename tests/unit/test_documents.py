@@ -13,7 +13,7 @@ from django.http import QueryDict
 from django.utils.safestring import mark_safe
 from hypothesis import given, strategies as st
 
-from django_idempotency.core.documents import NotStorable, as_document, sorted_by_name
+from django_idempotency.core.values.documents import NotStorable, as_document, sorted_by_name
 from tests.support.tables import each
 
 

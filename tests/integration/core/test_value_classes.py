@@ -13,10 +13,10 @@ from django.db.models import TextChoices
 from hypothesis import given, strategies as st
 
 from django_idempotency import register_type
-from django_idempotency.core import places
 from django_idempotency.core.errors import KeyReused, OutcomeUnknown
-from django_idempotency.core.value_types import UnknownType
-from django_idempotency.core.values import Encoded, as_stored, decode, encode
+from django_idempotency.core.values import places
+from django_idempotency.core.values.codec import Encoded, as_stored, decode, encode
+from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import NotStorable
 from tests.support.values import answer_twice, echo, own_types
 

@@ -13,10 +13,10 @@ from django.db.models import FileField
 from django.utils.translation import gettext_lazy
 
 from django_idempotency import register_type
-from django_idempotency.core.documents import as_document
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.value_types import UnknownType
-from django_idempotency.core.values import Encoded, as_stored, decode, encode
+from django_idempotency.core.values.codec import Encoded, as_stored, decode, encode
+from django_idempotency.core.values.documents import as_document
+from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import Happened, NotStorable
 from tests.support.recipes import run_recipe
 from tests.support.values import own_types

@@ -4,7 +4,7 @@ from decimal import Decimal
 
 import pytest
 
-from django_idempotency.core.values import as_stored
+from django_idempotency.core.values.codec import as_stored
 
 stripe = pytest.importorskip("stripe")
 

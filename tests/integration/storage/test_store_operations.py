@@ -12,9 +12,9 @@ from django.db import connections
 from django.test import override_settings
 from hypothesis import HealthCheck, given, settings
 
-from django_idempotency.core.documents import as_document
 from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing, State
+from django_idempotency.core.values.documents import as_document
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import backlog
 from tests.support.backends import on_both_stores, on_postgres, on_sqlite

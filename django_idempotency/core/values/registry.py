@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from ..errors import LoggableError
 from .classes import can_rebuild
-from .errors import LoggableError
 
 Value = TypeVar("Value")
 

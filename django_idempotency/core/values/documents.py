@@ -7,8 +7,8 @@ import re
 from decimal import Decimal
 from typing import Any
 
-from .errors import LoggableError
-from .wording import visible
+from ..errors import LoggableError
+from ..wording import visible
 
 # Python writes larger floats with an exponent. PostgreSQL returns them without one, so they are read as integers.
 _WHOLE = 1e16
@@ -28,7 +28,7 @@ class NotStorable(LoggableError, TypeError):
 
 
 def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
-    """Return a copy of plain JSON as it will be read from the database. ``values`` has the codec for other types.
+    """Return a copy of plain JSON as it will be read from the database. ``codec`` handles other types.
 
     Tuples become lists. A float of 10^16 or more becomes an int, and negative zero loses its sign, as in PostgreSQL.
 

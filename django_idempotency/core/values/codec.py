@@ -18,7 +18,7 @@ from .classes import is_pydantic, list_unset, rebuild, take_apart
 from .documents import DEEPEST, NOT_STORABLE, NotStorable, copy_leaf, require_room, require_single_values
 from .money import MONEY_TYPES, find_money_type
 from .places import abbreviate_if_long, visit_places
-from .value_types import class_named, find_class_name, find_functions, type_named
+from .registry import class_named, find_class_name, find_functions, type_named
 
 _Place: TypeAlias = tuple[str | int, ...]
 

@@ -7,7 +7,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
-from .value_types import UnknownType, ValueType
+from .registry import UnknownType, ValueType
 
 
 def _load(module: str) -> ModuleType:

@@ -1,0 +1,1 @@
+"""How arguments, parameters and results are stored. Start with ``codec``, which uses the other modules."""
