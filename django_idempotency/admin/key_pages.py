@@ -27,7 +27,7 @@ from .base import database_of
 from .contents import response_of
 from .decision_pages import DecisionPages
 from .references import find_references
-from .story import describe_told, judge, tell_decisions, tell_story
+from .story import describe_told, summarize, tell_decisions, tell_story
 
 _MOST_OF_A_BODY = 20_000
 
@@ -55,7 +55,7 @@ class SingleKeyPages(DecisionPages):
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
-            "verdict": judge(key),
+            "verdict": summarize(key),
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "told": describe_told(key),
             "events": tell_story(key),

@@ -22,7 +22,7 @@ from .contents import response_of
 
 
 @dataclass(frozen=True)
-class Verdict:
+class Summary:
     """What has become of a request.
 
     :param tone: ``good``, ``open`` or ``bad``. Only ``bad`` needs somebody.
@@ -38,7 +38,7 @@ class Verdict:
 
 _WAIT = gettext_lazy("We are still checking whether it went through. Please don't pay again.")
 # Not that it is safe to try again: a client may send a new key for what the customer believes to be a retry.
-_DONE = Verdict(
+_DONE = Summary(
     "good",
     gettext_lazy("Done once"),
     gettext_lazy("It went through. You don't need to pay again."),
@@ -50,47 +50,47 @@ _DONE = Verdict(
 _DONE_LONG_AGO = replace(
     _DONE, advice=gettext_lazy("The record has expired. If the same request is sent again, it runs again.")
 )
-_REDIRECTED = Verdict(
+_REDIRECTED = Summary(
     "open",
     gettext_lazy("Sent to another page"),
     _WAIT,
     gettext_lazy("A redirect does not say whether it went through. Look at the payments."),
 )
-_SHOWN = Verdict(
+_SHOWN = Summary(
     "open",
     gettext_lazy("Answered with a page"),
     _WAIT,
     gettext_lazy("The page may have said that it was declined. Look at the payments."),
 )
-_UNSAID = Verdict(
+_UNSAID = Summary(
     "open",
     gettext_lazy("Answered without a result"),
     _WAIT,
     gettext_lazy("The record does not say whether it went through. Look at the payments."),
 )
-_DECLINED = Verdict(
+_DECLINED = Summary(
     "good",
     pgettext_lazy("idempotency", "Declined"),
     gettext_lazy("It didn't go through. To try again, please start from the beginning."),
 )
-_FAILED = Verdict(
+_FAILED = Summary(
     "open",
     gettext_lazy("Ended with an error"),
     gettext_lazy("Something went wrong. Please don't pay again before we have looked into it."),
     gettext_lazy("Look at the payments before they pay again."),
 )
 _IN_FLIGHT = {
-    "in flight": Verdict(
+    "in flight": Summary(
         "open", gettext_lazy("Running now"), gettext_lazy("It is running right now. Please wait a minute.")
     ),
-    "stale": Verdict(
+    "stale": Summary(
         "open",
         gettext_lazy("Still checking: the worker is gone"),
         _WAIT,
         gettext_lazy("A sweeper finds out what happened, or the next retry does."),
     ),
-    "held": Verdict("open", gettext_lazy("Still checking: the outcome is unknown"), _WAIT),
-    "needs review": Verdict(
+    "held": Summary("open", gettext_lazy("Still checking: the outcome is unknown"), _WAIT),
+    "needs review": Summary(
         "bad",
         gettext_lazy("Needs a decision"),
         _WAIT,
@@ -99,7 +99,7 @@ _IN_FLIGHT = {
 }
 
 
-def judge(key: Any) -> Verdict:
+def summarize(key: Any) -> Summary:
     state = find_state(key)
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]

@@ -22,9 +22,9 @@ from ..core.open_calls import overdue
 from ..core.progress import Progress
 from ..core.states import State
 from ..core.wording import in_words, number_of
+from ..discovery.operations import load_operations
 from ..models import IdempotencyKey
 from ..monitoring import history
-from ..recovery.loading import load_operations
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for

@@ -9,7 +9,7 @@ from django.core.checks import CheckMessage
 from ..conf import current
 from ..core.operations import CallOptions, Definition
 from ..core.wording import in_seconds
-from ..recovery.loading import load_operations
+from ..discovery.operations import load_operations
 from .ids import found
 
 

@@ -22,8 +22,8 @@ from ..core.values.classes import can_rebuild, is_pydantic
 from ..core.values.codec import KEPT_IN_CLASSES
 from ..core.values.money import find_money_type
 from ..core.values.registry import class_named, find_class_name, find_functions
+from ..discovery.operations import load_operations
 from ..functions import registered_functions
-from ..recovery.loading import load_operations
 from .ids import found
 
 _JSON = (dict, list, str, bool, float, NoneType)

@@ -17,8 +17,9 @@ from django.db.models import Q
 
 from ..core.scope import escape_principal
 from ..core.wording import number_of
-from ..retention import chunks
+from ..retention import chunks, forgetting
 from ..storage.ages import claims_in_flight
+from ..storage.callers import of_scope
 from . import reports
 from .reports import Options, Output
 
@@ -55,12 +56,12 @@ def run(output: Output, options: Options) -> None:
 
     def forget(report: ForgetReport) -> None:
         alias = report.database
-        act = chunks.count_forgettable if dry_run else chunks.forget
+        act = forgetting.count_forgettable if dry_run else forgetting.forget
         # Looked up before and after: a request that ends in between may be sealed into a chunk that is already done.
-        in_flight = chunks.find_in_flight(alias, scope)
+        in_flight = forgetting.find_in_flight(alias, scope)
         for chunk in output.track(alias, chunks.split(connections[alias])):
             report.forgotten += act(chunk, scope)
-        in_flight += chunks.find_in_flight(alias, scope)
+        in_flight += forgetting.find_in_flight(alias, scope)
         report.in_flight = [str(claim) for claim in dict.fromkeys(in_flight)]
         if not (report.forgotten or in_flight):
             similar.update(_find_similar(alias, scope))
@@ -85,7 +86,7 @@ def _find_similar(alias: str, scope: str) -> Iterator[str]:
     caller = escape_principal(typed.removesuffix("/*"))
     alike = Q(scope__iexact=typed) | Q(scope__istartswith=f"{caller} ") | Q(scope__icontains=f".{caller} ")
     for keys in (claims_in_flight(alias), *chunks.split(connections[alias])):
-        if keys.filter(chunks.of_scope(scope)).exists():
+        if keys.filter(of_scope(scope)).exists():
             yield scope
             return
         scopes = keys.filter(alike | Q(scope__istartswith=f"{caller}/")).order_by().values_list("scope", flat=True)

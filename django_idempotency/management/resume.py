@@ -20,7 +20,7 @@ from django.core.management.base import CommandError
 from ..core.causes import Cause
 from ..core.setting_texts import to_duration
 from ..core.wording import number_of, visible
-from ..recovery.resuming import Group, count_resumable, resume_keys, select_keys
+from ..recovery.resuming import ResumableGroup, count_resumable, resume_keys, select_keys
 from ..storage.causes import unfinished_keys
 from . import reports
 from .reports import DatabaseReport, Options, Output
@@ -31,9 +31,9 @@ _LONGEST_AGE = timedelta(days=36_500)
 
 @dataclass
 class ResumeReport(DatabaseReport):
-    groups: list[Group] = field(default_factory=list)
+    groups: list[ResumableGroup] = field(default_factory=list)
     resumed: int = 0
-    others: list[Group] = field(default_factory=list)
+    others: list[ResumableGroup] = field(default_factory=list)
     """If nothing is selected, what could be. A name may be misspelled."""
 
     @property
@@ -126,6 +126,6 @@ def _describe_selected(report: ResumeReport, dry_run: bool) -> Iterator[str]:
         yield f"  Left out {number_of(left_out, 'key')} that something else was changing. Run the command again."
 
 
-def _describe_group(group: Group) -> str:
+def _describe_group(group: ResumableGroup) -> str:
     names = f"operation {group.operation or '-'}, system {group.system or '-'}, cause {group.cause}"
     return f"  {number_of(group.count, 'key')} ({group.needs_review:,} in review): {visible(names)}"

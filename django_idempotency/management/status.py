@@ -29,7 +29,7 @@ from ..core.wording import visible
 from ..monitoring import history
 from ..monitoring.broken_clients import Sign, find_signs
 from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
-from ..monitoring.incident import Group, group_unfinished
+from ..monitoring.incident import UnfinishedGroup, group_unfinished
 from ..monitoring.trend import PERIOD, Trend, find_trend
 from ..recovery.display import format_duration
 from ..recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
@@ -51,7 +51,7 @@ class StatusReport(reports.DatabaseReport):
     last_sweep: timedelta | None = None
     faults: Sequence[CheckMessage] = ()
     signs: Sequence[Sign] = ()
-    unfinished: Sequence[Group] = ()
+    unfinished: Sequence[UnfinishedGroup] = ()
     trend: Trend | None = None
 
     def document(self) -> dict[str, Any]:

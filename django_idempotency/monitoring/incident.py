@@ -10,7 +10,7 @@ from django.db import connections
 from django.db.models import Count, Min, Q
 
 from ..core.causes import Cause
-from ..recovery.loading import load_operations
+from ..discovery.operations import load_operations
 from ..storage import store_for
 from ..storage.ages import is_stale, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys
@@ -20,7 +20,7 @@ from .history import age_of_oldest, is_waiting
 
 
 @dataclass(frozen=True)
-class Group:
+class UnfinishedGroup:
     """The unfinished keys that have the same operation, system and cause. The first two can be empty."""
 
     operation: str
@@ -38,7 +38,7 @@ class Group:
     """The time until the first call can no longer be sent again, or less than zero. None if time does not decide."""
 
 
-def group_unfinished(alias: str) -> list[Group]:
+def group_unfinished(alias: str) -> list[UnfinishedGroup]:
     """Return the groups, the largest first. This reads each unfinished key once."""
     groups = unfinished_keys(alias).values("operation", system=system_of_claim(), cause=cause_of_claim())
     measured = groups.annotate(
@@ -65,14 +65,14 @@ def _avoid_sorting(alias: str) -> None:
             cursor.execute("SELECT set_config('enable_sort', 'off', true), set_config('jit', 'off', true)")
 
 
-def _build_group(row: Any, now: float) -> Group:
+def _build_group(row: Any, now: float) -> UnfinishedGroup:
     row["operation"] = row["operation"] or ""
     row["cause"] = Cause(row["cause"])
     first_sent = row.pop("first_sent")
     resend_left = None
     if first_sent is not None:
         resend_left = _find_resend_left(row["operation"], row["system"], age=abs(now - first_sent))
-    return Group(**row, resend_left=resend_left)
+    return UnfinishedGroup(**row, resend_left=resend_left)
 
 
 def _find_resend_left(operation: str, system: str, *, age: float) -> timedelta | None:

@@ -30,7 +30,7 @@ from ..storage.connecting import closed_again, drop_if_broken
 from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
 from .gauges import Gauges, gauges
-from .incident import Group, group_unfinished
+from .incident import UnfinishedGroup, group_unfinished
 
 try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Histogram, values as storage
@@ -137,7 +137,7 @@ def _sample_groups(alias: str) -> Iterator[_Sample]:
         yield name, labels, _GROUP_GAUGES[name].combine(numbers)
 
 
-def _choose_labels(group: Group, rank: int) -> Sequence[str]:
+def _choose_labels(group: UnfinishedGroup, rank: int) -> Sequence[str]:
     if rank < MOST_GROUPS:
         return group.operation, group.system, group.cause.value
     return "(other)", "(other)", group.cause.value

@@ -22,12 +22,12 @@ from ..core.operations import Happened
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
 from ..core.values.documents import as_document
+from ..discovery.operations import definition_of, load_operations
 from ..internals.asgiref import shield_coroutines
 from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..storage import Store, store_for
 from ..storage.transaction_state import mark_beginning, require_commit
-from .loading import definition_of, load_operations
 from .outside_answers import record_answer
 from .settling import SweepOutcome, SweptClaim, build_claim, report_record, sweep_claim
 

@@ -33,6 +33,7 @@ from ..retention import chunks
 from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
+from ..storage.callers import of_scope
 from ..storage.errors import sqlstate
 from ..storage.transaction_state import time_limit
 
@@ -148,7 +149,7 @@ class Search:
     def _read(self, records: QuerySet[IdempotencyKey]) -> list[Any]:
         owned = Q()
         for caller in self.callers:
-            owned |= chunks.of_scope(f"{caller}/*")
+            owned |= of_scope(f"{caller}/*")
         if self.scope is not None:
             owned &= Q(scope=self.scope)
         return list(_with_details(records.filter(owned)).order_by("-claimed_at")[: self.most])

@@ -12,16 +12,16 @@ from django.utils.timesince import timesince
 from django.utils.translation import gettext as _, ngettext, pgettext
 
 from ..core.causes import WAITS_FOR_SYSTEM
-from ..monitoring.incident import Group
+from ..monitoring.incident import UnfinishedGroup
 from ..monitoring.trend import Trend
 from .display import CAUSE_LABELS, format_duration
 
 _LONGEST_ESTIMATE = timedelta(days=7)
 
 
-def write_headlines(groups: Sequence[Group]) -> list[str]:
+def write_headlines(groups: Sequence[UnfinishedGroup]) -> list[str]:
     """Return a line for each thing that keys wait for, the one with the most keys first."""
-    by_awaited: defaultdict[str, list[Group]] = defaultdict(list)
+    by_awaited: defaultdict[str, list[UnfinishedGroup]] = defaultdict(list)
     for group in groups:
         if group.waiting:
             by_awaited[_name_awaited(group)].append(group)
@@ -29,18 +29,18 @@ def write_headlines(groups: Sequence[Group]) -> list[str]:
     return [_write_headline(awaited, by_awaited[awaited]) for awaited in largest_first]
 
 
-def count_waiting(groups: Sequence[Group]) -> int:
+def count_waiting(groups: Sequence[UnfinishedGroup]) -> int:
     return sum(group.waiting for group in groups)
 
 
-def _name_awaited(group: Group) -> str:
+def _name_awaited(group: UnfinishedGroup) -> str:
     """A system is named only if it is the cause. A key with changed code can have an open call too."""
     if group.cause not in WAITS_FOR_SYSTEM:
         return _("another attempt (%s)") % str(CAUSE_LABELS[group.cause])
     return group.system or _("the system that %s calls") % group.operation
 
 
-def _write_headline(awaited: str, groups: Sequence[Group]) -> str:
+def _write_headline(awaited: str, groups: Sequence[UnfinishedGroup]) -> str:
     number = count_waiting(groups)
     oldest = max(group.oldest_waiting or timedelta(0) for group in groups)
     return ngettext(
@@ -77,7 +77,7 @@ def name_columns() -> list[str]:
     ]
 
 
-def describe_group(group: Group) -> list[str]:
+def describe_group(group: UnfinishedGroup) -> list[str]:
     """Return a text for each column."""
     return [
         group.operation or "-",

@@ -36,7 +36,7 @@ CHUNK = 500
 
 
 @dataclass(frozen=True)
-class Group:
+class ResumableGroup:
     """Claims that can be resumed, with the same operation, system and cause."""
 
     operation: str | None
@@ -68,7 +68,7 @@ def select_keys(
     return keys
 
 
-def count_resumable(keys: Keys) -> list[Group]:
+def count_resumable(keys: Keys) -> list[ResumableGroup]:
     """Return what :func:`resume_keys` would resume, the largest group first."""
     groups = keys.filter(is_paused()).values_list("operation", system_of_claim(), cause_of_claim())
     rows = groups.annotate(
@@ -77,7 +77,7 @@ def count_resumable(keys: Keys) -> list[Group]:
         due_later=Count("pk", filter=Q(is_left_to_owner())),
     )
     with time_limit(keys.db):
-        return [Group(*row) for row in rows.order_by("-total", "operation").iterator()]
+        return [ResumableGroup(*row) for row in rows.order_by("-total", "operation").iterator()]
 
 
 def resume_keys(keys: Keys, reason: str, user: Any = None) -> Iterator[int]:

@@ -26,6 +26,7 @@ from ..core.policy import IdempotencyPolicy
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse
+from ..discovery.operations import definition_of
 from ..failpoints import hit_failpoint
 from ..operations.answers import NotExecuted
 from ..operations.run import run
@@ -35,7 +36,6 @@ from ..storage import Store, backlog, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import repeat_if_broken
 from .choosing import SystemReply
-from .loading import definition_of
 from .pauses import waits_for_answer
 from .view_codecs import find_view_codec
 

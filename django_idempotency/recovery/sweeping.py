@@ -23,6 +23,7 @@ from ..claims.blocks import refuse_outer_block
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record
+from ..discovery.operations import load_operations
 from ..internals.django import db
 from ..monitoring import history
 from ..outbox.sending import send_due
@@ -33,7 +34,6 @@ from ..storage.errors import error_class
 from ..storage.transaction_state import not_left_open, time_limit
 from . import pauses
 from .choosing import SystemReply, SystemState, choose_system
-from .loading import load_operations
 from .settling import SweepOutcome, SweptClaim, sweep_next
 
 logger = logging.getLogger("django_idempotency")

@@ -4,19 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
-from uuid import UUID
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import BooleanField, Q, QuerySet
 from django.db.models.expressions import RawSQL
-from django.db.models.functions import Left
-from django.db.models.lookups import Exact
 
-from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..storage import store_for
-from ..storage.ages import claims_in_flight
 from .partitions import utc
 
 if TYPE_CHECKING:
@@ -89,38 +84,3 @@ def _split(partition: Keys, size: int) -> Iterator[Keys]:
 
 def _block(operator: str, number: int) -> Any:
     return RawSQL(f"ctid {operator} '({number},0)'::tid", (), BooleanField())  # noqa: S611 - no text of a caller
-
-
-def of_scope(scope: str) -> Q:
-    """Return the condition for the records of one scope or caller.
-
-    :param scope: a whole scope; or a principal, with which its scopes for all endpoints begin; or a user and ``/*``,
-        also for the principals that :func:`~django_idempotency.scopes.by_credential` makes of that user and each
-        credential. A session is none, and counts for the user alone.
-    """
-    principal = scope.removesuffix("/*")
-    ends = " " if principal == scope else " /"
-    found = Q(scope=scope)
-    # A principal may be given as it is, or as it is written in a scope.
-    for start in (f"{written}{end}" for written in (principal, escape_principal(principal)) for end in ends):
-        found |= Q(Exact(Left("scope", len(start)), start))  # ``startswith`` ignores the case on SQLite.
-    return found
-
-
-def find_in_flight(alias: str, scope: str) -> list[UUID]:
-    return list(claims_in_flight(alias).filter(of_scope(scope)).values_list("pk", flat=True))
-
-
-def count_forgettable(chunk: Keys, scope: str) -> int:
-    """Return how many records :func:`forget` would change."""
-    return _forgettable(chunk, scope).count()
-
-
-def forget(chunk: Keys, scope: str) -> int:
-    """Drop bodies and headers, and return of how many records. Key, fingerprint and status stay."""
-    return _forgettable(chunk, scope).update(response_body=None, response_headers=[])
-
-
-def _forgettable(chunk: Keys, scope: str) -> Keys:
-    has_answer = Q(response_body__isnull=False) | ~Q(response_headers=[])
-    return chunk.filter(of_scope(scope), has_answer)

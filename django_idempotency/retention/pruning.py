@@ -28,7 +28,7 @@ from ..storage.errors import is_lost, sqlstate
 from . import removal
 from .intervals import Interval
 from .partitions import list_partitions, utc
-from .rules import MARGIN, Action, Attachment, Partition, PlannedAction, plan_actions
+from .rules import MARGIN, Attachment, Partition, PartitionAction, PlannedAction, plan_actions
 
 logger = logging.getLogger("django_idempotency")
 
@@ -118,17 +118,17 @@ _Result = tuple[PruneOutcome, str]
 """What became of a partition, and why."""
 
 _OUTCOMES_WITHOUT_ACTION = {
-    Action.DROP: PruneOutcome.DUE,
-    Action.FINALIZE: PruneOutcome.KEPT,
-    Action.KEEP: PruneOutcome.KEPT,
-    Action.REVIEW: PruneOutcome.NEEDS_REVIEW,
+    PartitionAction.DROP: PruneOutcome.DUE,
+    PartitionAction.FINALIZE: PruneOutcome.KEPT,
+    PartitionAction.KEEP: PruneOutcome.KEPT,
+    PartitionAction.REVIEW: PruneOutcome.NEEDS_REVIEW,
 }
 
 
 def _prune_partitions(connection: BaseDatabaseWrapper, dry_run: bool) -> Iterator[PruneResult]:
     patience = current().DETACH_TIMEOUT or DETACH_TIMEOUT
     for planned in plan_actions(list_partitions(connection), removal.trusted_now(connection)):
-        if dry_run or planned.action in (Action.KEEP, Action.REVIEW):
+        if dry_run or planned.action in (PartitionAction.KEEP, PartitionAction.REVIEW):
             outcome, reason = _OUTCOMES_WITHOUT_ACTION[planned.action], planned.reason
         else:
             outcome, reason = _carry_out(connection, planned, patience)
@@ -146,7 +146,7 @@ def _prune_partitions(connection: BaseDatabaseWrapper, dry_run: bool) -> Iterato
 
 def _carry_out(connection: BaseDatabaseWrapper, planned: PlannedAction, patience: timedelta) -> _Result:
     """Take one step after the other until there is a result. Repeat a step that others prevent, for some time."""
-    take_step = _end_early_detachment if planned.action is Action.FINALIZE else _take_next_step
+    take_step = _end_early_detachment if planned.action is PartitionAction.FINALIZE else _take_next_step
     deadline = time.monotonic() + patience.total_seconds()
     while True:
         try:

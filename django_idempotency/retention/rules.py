@@ -54,7 +54,7 @@ class Partition:
     """In bytes, with its indexes."""
 
 
-class Action(str, Enum):
+class PartitionAction(str, Enum):
     DROP = "drop"
     FINALIZE = "finalize"
     """End its detachment, which blocks that of all others, and attach it again."""
@@ -67,7 +67,7 @@ class Action(str, Enum):
 @dataclass(frozen=True)
 class PlannedAction:
     partition: Partition
-    action: Action
+    action: PartitionAction
     reason: str
 
 
@@ -77,16 +77,16 @@ def plan_actions(partitions: Iterable[Partition], now: datetime) -> list[Planned
     A gap, or an older partition that has to stay, does not protect a newer one.
     """
     planned = [PlannedAction(partition, *_judge(partition, now)) for partition in sorted(partitions, key=_order)]
-    blocking = next((each.partition for each in planned if each.action is Action.REVIEW), None)
+    blocking = next((each.partition for each in planned if each.action is PartitionAction.REVIEW), None)
     return [_postpone(each, blocking) if blocking else each for each in planned]
 
 
 def _postpone(planned: PlannedAction, blocking: Partition) -> PlannedAction:
     """Keep what would have to be detached: PostgreSQL refuses that until somebody has detached ``blocking``."""
-    if planned.action is not Action.DROP or planned.partition.attachment is not Attachment.ATTACHED:
+    if planned.action is not PartitionAction.DROP or planned.partition.attachment is not Attachment.ATTACHED:
         return planned
     reason = f"first somebody has to detach {blocking.name}"
-    return PlannedAction(planned.partition, Action.KEEP, reason)
+    return PlannedAction(planned.partition, PartitionAction.KEEP, reason)
 
 
 def _order(partition: Partition) -> tuple[int, bool, datetime | None, str]:
@@ -95,29 +95,32 @@ def _order(partition: Partition) -> tuple[int, bool, datetime | None, str]:
     return urgency, interval is None, interval.upper if interval else None, partition.name
 
 
-def _judge(partition: Partition, now: datetime) -> tuple[Action, str]:
+def _judge(partition: Partition, now: datetime) -> tuple[PartitionAction, str]:
     if partition.attachment is Attachment.DETACHED:
         if partition.removing:
-            return Action.DROP, "a pruner detached it and was interrupted before it could drop it"
-        return Action.KEEP, "it was detached by hand, and is for whoever did it to drop"
+            return PartitionAction.DROP, "a pruner detached it and was interrupted before it could drop it"
+        return PartitionAction.KEEP, "it was detached by hand, and is for whoever did it to drop"
     if partition.interval is None:
-        return Action.REVIEW, "it is a DEFAULT partition, and until somebody detaches it no other can be detached"
+        return (
+            PartitionAction.REVIEW,
+            "it is a DEFAULT partition, and until somebody detaches it no other can be detached",
+        )
     if partition.ours:
         return _judge_by_age(partition, now - partition.interval.upper)
     reason = "it was not made by this app"
     if partition.attachment is Attachment.PENDING:
-        return Action.REVIEW, f"{reason}, {_UNTIL_FINALIZED}"
-    return Action.KEEP, reason
+        return PartitionAction.REVIEW, f"{reason}, {_UNTIL_FINALIZED}"
+    return PartitionAction.KEEP, reason
 
 
-def _judge_by_age(partition: Partition, age: timedelta) -> tuple[Action, str]:
+def _judge_by_age(partition: Partition, age: timedelta) -> tuple[PartitionAction, str]:
     """:param age: time since its last record expired; less than zero if that has not happened yet."""
     if age >= MARGIN:
         if partition.attachment is Attachment.PENDING and not partition.removing:
-            return Action.REVIEW, f"somebody began to detach it by hand, {_UNTIL_FINALIZED}"
-        return Action.DROP, f"everything in it expired {in_words(age)} ago"
+            return PartitionAction.REVIEW, f"somebody began to detach it by hand, {_UNTIL_FINALIZED}"
+        return PartitionAction.DROP, f"everything in it expired {in_words(age)} ago"
     if partition.attachment is Attachment.PENDING:
-        return Action.FINALIZE, "it was being detached before its time, so pruning attaches it again"
+        return PartitionAction.FINALIZE, "it was being detached before its time, so pruning attaches it again"
     if age >= timedelta(0):
-        return Action.KEEP, f"it expired {in_words(age)} ago, less than the margin of {in_words(MARGIN)}"
-    return Action.KEEP, "records in it may not have expired"
+        return PartitionAction.KEEP, f"it expired {in_words(age)} ago, less than the margin of {in_words(MARGIN)}"
+    return PartitionAction.KEEP, "records in it may not have expired"

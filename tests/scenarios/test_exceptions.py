@@ -11,7 +11,7 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.admin.story import judge
+from django_idempotency.admin.story import summarize
 from django_idempotency.core.errors import KeyReused
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
@@ -88,7 +88,7 @@ def test_support_is_not_told_that_a_decline_in_an_envelope_went_through(site):
     site.add(view([type("PaymentRequired", (APIException,), {"status_code": 402})()], 200))
     first = site.send()
     assert_replays(site.send(), first)
-    assert judge(with_ages(IdempotencyKey.objects.all()).get()).title == "Answered without a result"
+    assert summarize(with_ages(IdempotencyKey.objects.all()).get()).title == "Answered without a result"
 
 
 class Unprocessable(RestValidationError):

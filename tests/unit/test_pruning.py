@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from hypothesis import given, strategies as st
 
 from django_idempotency.retention.intervals import Interval
-from django_idempotency.retention.rules import MARGIN, Action, Attachment, Partition, plan_actions
+from django_idempotency.retention.rules import MARGIN, Attachment, Partition, PartitionAction, plan_actions
 from tests.support.tables import each
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=timezone.utc)
@@ -38,12 +38,12 @@ def plan_of(one, now=NOW):
 @each(
     ("ended", "plan"),
     [
-        (MARGIN, Action.DROP),
-        (MARGIN + 400 * DAY, Action.DROP),
-        (MARGIN - TICK, Action.KEEP),
-        (timedelta(0), Action.KEEP),
-        (-TICK, Action.KEEP),
-        (-DAY, Action.KEEP),
+        (MARGIN, PartitionAction.DROP),
+        (MARGIN + 400 * DAY, PartitionAction.DROP),
+        (MARGIN - TICK, PartitionAction.KEEP),
+        (timedelta(0), PartitionAction.KEEP),
+        (-TICK, PartitionAction.KEEP),
+        (-DAY, PartitionAction.KEEP),
     ],
 )
 def test_a_partition_goes_when_the_margin_is_over(ended, plan):
@@ -61,15 +61,15 @@ def test_a_session_in_another_zone_comes_to_the_same(offset):
 
 
 def test_what_this_app_did_not_make_stays():
-    assert plan_of(partition(30 * DAY, ours=False)) is Action.KEEP
+    assert plan_of(partition(30 * DAY, ours=False)) is PartitionAction.KEEP
 
 
 def test_a_partition_goes_though_an_older_one_has_to_stay():
     foreign, older, newer = partition(20 * DAY, ours=False), partition(40 * DAY), partition(2 * DAY)
     assert plans(newer, foreign, older) == {
-        older.name: Action.DROP,
-        foreign.name: Action.KEEP,
-        newer.name: Action.DROP,
+        older.name: PartitionAction.DROP,
+        foreign.name: PartitionAction.KEEP,
+        newer.name: PartitionAction.DROP,
     }
 
 
@@ -79,17 +79,17 @@ def test_the_oldest_goes_first_and_what_was_interrupted_before_all():
     older, newer = partition(5 * DAY), partition(3 * DAY)
     found = plan_actions([newer, stray, older, pending], NOW)
     assert [each.partition for each in found] == [pending, stray, older, newer]
-    assert {each.action for each in found} == {Action.DROP}
+    assert {each.action for each in found} == {PartitionAction.DROP}
 
 
 def test_an_interrupted_detachment_of_what_has_not_expired_is_ended_and_nothing_dropped():
-    assert plan_of(partition(-DAY, attachment=Attachment.PENDING)) is Action.FINALIZE
-    assert plan_of(partition(MARGIN - TICK, attachment=Attachment.PENDING)) is Action.FINALIZE
+    assert plan_of(partition(-DAY, attachment=Attachment.PENDING)) is PartitionAction.FINALIZE
+    assert plan_of(partition(MARGIN - TICK, attachment=Attachment.PENDING)) is PartitionAction.FINALIZE
 
 
 @each("strange", [{"ours": False}, {"removing": False}])
 def test_an_interrupted_detachment_of_somebody_elses_is_for_a_person(strange):
-    assert plan_of(partition(30 * DAY, attachment=Attachment.PENDING, **strange)) is Action.REVIEW
+    assert plan_of(partition(30 * DAY, attachment=Attachment.PENDING, **strange)) is PartitionAction.REVIEW
 
 
 def test_while_a_detachment_waits_for_a_person_no_other_partition_is_detached():
@@ -97,22 +97,22 @@ def test_while_a_detachment_waits_for_a_person_no_other_partition_is_detached():
     due, kept = partition(2 * DAY), partition(-DAY)
     stray = partition(9 * DAY, attachment=Attachment.DETACHED, removing=True, interval=None)
     assert plans(due, kept, stray, foreign) == {
-        foreign.name: Action.REVIEW,
-        due.name: Action.KEEP,
-        kept.name: Action.KEEP,
-        stray.name: Action.DROP,
+        foreign.name: PartitionAction.REVIEW,
+        due.name: PartitionAction.KEEP,
+        kept.name: PartitionAction.KEEP,
+        stray.name: PartitionAction.DROP,
     }
 
 
 def test_beside_a_default_partition_no_other_is_detached():
     default, due = partition(DAY, ours=False, interval=None), partition(2 * DAY)
-    assert plans(default, due) == {default.name: Action.REVIEW, due.name: Action.KEEP}
+    assert plans(default, due) == {default.name: PartitionAction.REVIEW, due.name: PartitionAction.KEEP}
 
 
 def test_what_somebody_detached_to_keep_is_kept():
     kept = partition(30 * DAY, attachment=Attachment.DETACHED, interval=None)
-    assert plan_of(kept) is Action.KEEP
-    assert plan_of(replace(kept, removing=True)) is Action.DROP
+    assert plan_of(kept) is PartitionAction.KEEP
+    assert plan_of(replace(kept, removing=True)) is PartitionAction.DROP
 
 
 def test_every_decision_has_a_reason_that_tells_the_cases_apart():
@@ -133,4 +133,4 @@ def test_nothing_whose_time_is_not_over_ever_goes(ends, jump):
     found = plan_actions([partition(ended) for ended in ends], NOW + jump)
     assert len(found) == len(ends)
     for decision in found:
-        assert (decision.action is Action.DROP) == (decision.partition.interval.upper + MARGIN <= NOW + jump)
+        assert (decision.action is PartitionAction.DROP) == (decision.partition.interval.upper + MARGIN <= NOW + jump)

@@ -25,7 +25,7 @@ from django.utils.translation import gettext as _, gettext_lazy, pgettext
 from ...monitoring.gauges import ClaimsInFlight
 from ...recovery.display import format_duration, format_time
 from ...retention.intervals import Interval
-from ...retention.rules import MARGIN, Action, Attachment, Partition, PlannedAction
+from ...retention.rules import MARGIN, Attachment, Partition, PartitionAction, PlannedAction
 from .series import Series
 
 CHART = 240, 60
@@ -110,7 +110,7 @@ def draw_partitions(planned: Sequence[PlannedAction], now: datetime) -> dict[str
     """Return a picture of the partitions, and a table of name, from, to, size, records and next step."""
     drawn = [(each.partition.interval, each.partition.size) for each in planned if each.partition.interval]
     largest = max((size for _interval, size in drawn), default=0) or 1
-    due = [each.partition.size for each in planned if each.action is Action.DROP]
+    due = [each.partition.size for each in planned if each.action is PartitionAction.DROP]
     return {
         "segments": [
             {
@@ -155,16 +155,16 @@ def _partition_row(planned: PlannedAction) -> Sequence[str]:
 
 
 _ACTIONS = {
-    Action.DROP: gettext_lazy("dropped by the next pruning"),
-    Action.FINALIZE: gettext_lazy("its detachment was interrupted; the next pruning ends it"),
-    Action.REVIEW: gettext_lazy("needs review: its detachment was interrupted, and blocks that of all others"),
+    PartitionAction.DROP: gettext_lazy("dropped by the next pruning"),
+    PartitionAction.FINALIZE: gettext_lazy("its detachment was interrupted; the next pruning ends it"),
+    PartitionAction.REVIEW: gettext_lazy("needs review: its detachment was interrupted, and blocks that of all others"),
 }
 
 
-def _describe_action(action: Action, partition: Partition) -> str:
-    if action is Action.REVIEW and partition.interval is None:
+def _describe_action(action: PartitionAction, partition: Partition) -> str:
+    if action is PartitionAction.REVIEW and partition.interval is None:
         return _("needs review: it is a DEFAULT partition, and no other can be dropped beside it")
-    if action is not Action.KEEP:
+    if action is not PartitionAction.KEEP:
         return str(_ACTIONS[action])
     if partition.attachment is Attachment.DETACHED:
         return _("stays: it was detached by hand")

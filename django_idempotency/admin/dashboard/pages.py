@@ -21,7 +21,7 @@ from ...conf import current
 from ...monitoring import history
 from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
-from ...monitoring.incident import Group, group_unfinished
+from ...monitoring.incident import UnfinishedGroup, group_unfinished
 from ...monitoring.trend import find_trend
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
 from ...recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
@@ -132,7 +132,7 @@ def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, A
     return context
 
 
-def _select(group: Group) -> dict[str, str]:
+def _select(group: UnfinishedGroup) -> dict[str, str]:
     """Return the filters of the list that show this group."""
     return {"operation": group.operation, "system": group.system, "cause": group.cause.value}
 

@@ -19,7 +19,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.states import RecordedResponse, Verdict
 from django_idempotency.management.reports import NEEDS_ATTENTION
 from django_idempotency.operations import Answer, Op
-from django_idempotency.retention import chunks
+from django_idempotency.retention import chunks, forgetting
 from tests.support.backends import on_both_stores, on_sqlite
 from tests.support.keys import CREATED, new_claim, rival_of
 
@@ -452,7 +452,7 @@ def test_letters_that_a_pattern_would_read_otherwise(keys, person):
 @pytest.mark.full
 def test_one_that_is_interrupted_can_go_on(keys, person, monkeypatch):
     claims = some(keys, f"{person} shop.charge:POST", 12)
-    forget, done = chunks.forget, []
+    forget, done = forgetting.forget, []
 
     def interrupted(chunk, scope):
         if sum(done) >= 2:
@@ -460,10 +460,10 @@ def test_one_that_is_interrupted_can_go_on(keys, person, monkeypatch):
         done.append(forget(chunk, scope))
         return done[-1]
 
-    monkeypatch.setattr(chunks, "forget", interrupted)
+    monkeypatch.setattr(forgetting, "forget", interrupted)
     with pytest.raises(KeyboardInterrupt):
         command("forget", "--scope", person)
-    monkeypatch.setattr(chunks, "forget", forget)
+    monkeypatch.setattr(forgetting, "forget", forget)
     left = [claim for claim in claims if response_of(keys, claim).body]
     assert len(left) == 12 - sum(done) < 12
     assert as_json("forget", "--scope", person)[0]["databases"][0]["forgotten"] == len(left)

@@ -23,7 +23,7 @@ from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import ClaimVersion, Sealing, State, Verdict
 from django_idempotency.models import IdempotencyKey, OutcomeCount, StagedTask
 from django_idempotency.monitoring.history import add_counts
-from django_idempotency.retention import chunks, pruning
+from django_idempotency.retention import forgetting, pruning
 from django_idempotency.storage import galera, staged_tasks
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.connecting import drop_if_broken, own_connection
@@ -379,8 +379,8 @@ def test_callers_whose_names_differ_in_case_or_in_a_space_are_others(keys):
     for caller in ("alice", "Alice", "alicé", "alice "):
         keys.sealed(new_claim(scope=f"{caller}/exact shop.charge:POST"))
     everything = IdempotencyKey.objects.using(keys.alias)
-    assert chunks.count_forgettable(everything, "alice/exact") == 1
-    assert chunks.count_forgettable(everything, "alice /exact shop.charge:POST") == 1
+    assert forgetting.count_forgettable(everything, "alice/exact") == 1
+    assert forgetting.count_forgettable(everything, "alice /exact shop.charge:POST") == 1
 
 
 def test_pruning_leaves_a_row_alone_that_a_request_has_claimed_anew(keys, rival, monkeypatch):

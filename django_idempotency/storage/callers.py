@@ -1,0 +1,29 @@
+"""Select the records of one caller."""
+
+from __future__ import annotations
+
+from django.db.models import Q
+from django.db.models.functions import Left
+from django.db.models.lookups import Exact
+
+from ..core.scope import escape_principal
+
+
+def of_scope(scope: str) -> Q:
+    """Return the condition for the records of one scope or caller.
+
+    :param scope: a whole scope; or a principal, with which its scopes for all endpoints begin; or a user and ``/*``,
+        also for the principals that :func:`~django_idempotency.scopes.by_credential` makes of that user and each
+        credential. A session is none, and counts for the user alone.
+    """
+    principal = scope.removesuffix("/*")
+    separators = [" "]
+    if scope.endswith("/*"):
+        separators.append("/")
+    condition = Q(scope=scope)
+    # A principal may be given as it is, or as it is written in a scope.
+    for spelling in (principal, escape_principal(principal)):
+        for separator in separators:
+            start = spelling + separator
+            condition |= Q(Exact(Left("scope", len(start)), start))  # ``startswith`` ignores the case on SQLite.
+    return condition
