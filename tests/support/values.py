@@ -9,7 +9,7 @@ from django.test import RequestFactory
 
 from django_idempotency import IdempotencyMode, functions
 from django_idempotency.core.operations import registry
-from django_idempotency.core.values import registry
+from django_idempotency.core.values.registry import _types
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
@@ -17,7 +17,7 @@ from django_idempotency.operations import operation
 
 @pytest.fixture(autouse=True)
 def own_types():
-    with patch.dict(registry._types):
+    with patch.dict(_types):
         yield
 
 
