@@ -11,6 +11,8 @@ import signal
 import time
 from pathlib import Path
 
+__all__ = ["FailpointReached"]
+
 OF_A_REQUEST = (
     "before_claim",
     "after_claim",

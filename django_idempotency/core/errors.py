@@ -133,6 +133,8 @@ class MethodNotAllowed(IdempotencyError):
 
 
 class KeyReused(IdempotencyError):
+    """The key has a record of a request with other content, or of a call with other arguments."""
+
     slug = "key-reused"
     title = "This idempotency key was used for a different request"
     detail = "The first request with this key had other content. Send a new key for a new intent."
@@ -155,6 +157,8 @@ class Held(_Retryable):
 
 
 class LeaseLost(_Retryable):
+    """This attempt no longer owns the key, so it cannot commit."""
+
     slug = "lease-lost"
     title = "Another attempt took over this idempotency key"
     detail = "Nothing of this attempt was kept. Repeat the request with the same key to get the outcome."
@@ -177,6 +181,8 @@ class StoreUnavailable(_Retryable):
 
 
 class OutcomeUnknown(_Retryable):
+    """The attempt may have had its effect. Only a retry with the same key is safe."""
+
     slug = "outcome-unknown"
     title = "It is not known whether this request took effect"
     detail = "Repeat the request with the same key: it will not be executed a second time."

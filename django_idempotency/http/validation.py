@@ -108,8 +108,7 @@ def _validate_layers(view: Any, methods: Collection[str]) -> None:
             raise TypeError(
                 f"{found} checks access inside idempotent_view, so a replay would skip it. Check access outside, as in "
                 "login_required(idempotent_view(view)). A view that can only check it inside, as those for GraphQL do, "
-                "cannot be protected: protect the functions that it calls by once, with the caller as their tenant. "
-                "See docs/how-to/graphql.md."
+                "cannot be protected: protect the functions that it calls by once, with the caller as their tenant."
             )
     # The inner protection would refuse each request with a key, because it finds the transaction of the outer one.
     if any(map(is_protected, layers_of(getattr(view, "dispatch", view)))):

@@ -11,13 +11,10 @@ from typing import Any
 from kombu import serialization
 
 from ..internals import celery
+from .errors import Unroutable
 
 Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
-
-
-class Unroutable(Exception):
-    """The broker has no queue for the message, and would drop it."""
 
 
 def may_capture_before_commit(task: Any) -> bool:

@@ -1,0 +1,5 @@
+"""The public errors of the outbox. They can be imported without Celery."""
+
+
+class Unroutable(Exception):
+    """The broker has no queue for the message, and would drop it."""
