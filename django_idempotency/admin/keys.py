@@ -24,7 +24,7 @@ from django.utils.functional import cached_property
 from django.utils.html import format_html
 from django.utils.translation import gettext as _, pgettext_lazy
 
-from ..checks.settings import hidden_databases
+from ..checks.settings import check_hidden_databases
 from ..core.causes import Cause
 from ..models import IdempotencyKey
 from ..recovery import display
@@ -112,7 +112,7 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
     paginator = LimitedPaginator
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        return [*super().check(**kwargs), *hidden_databases()]
+        return [*super().check(**kwargs), *check_hidden_databases()]
 
     def get_urls(self) -> list[Any]:
         guard = self.admin_site.admin_view

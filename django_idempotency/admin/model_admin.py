@@ -79,7 +79,7 @@ class IdempotentModelAdmin(_ModelAdmin):
                 )
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        return [*super().check(**kwargs), *checks.model_admin(self.model, self.idempotency_policy, type(self))]
+        return [*super().check(**kwargs), *checks.check_model_admin(self.model, self.idempotency_policy, type(self))]
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.

@@ -17,14 +17,14 @@ from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from . import settings, views
 from .causes import Cause, group_by_cause
-from .databases import database_faults
-from .endpoints import unprotected_endpoints
+from .databases import check_database
+from .endpoints import check_endpoints
 from .health import HEALTH, adjust_level
-from .ids import found, short_id
-from .names import vanished_names
-from .operations import operation_faults
+from .ids import build_message, short_id
+from .names import check_vanished_names
+from .operations import check_definitions
 from .policies import resolve_policies
-from .values import lost_classes
+from .values import check_annotations
 
 TAG = "idempotency"
 
@@ -35,17 +35,17 @@ _HIDE_OTHERS = ("E030", "W031", "E032", "E033", "E035")
 @register(TAG)
 def check_settings(**_: Any) -> list[CheckMessage]:
     """Check IDEMPOTENCY, and the databases and routers that it names."""
-    faults = [found("E001", message, hint) for message, hint in problems()]
+    faults = [build_message("E001", message, hint) for message, hint in problems()]
     if faults:
         return faults  # The other checks need valid settings.
     return [
-        *settings.observe_only(),
-        *(fault for alias in current().DATABASES for fault in settings.database(alias)),
-        *settings.routing(),
-        *settings.key_routers(),
-        *settings.tables_of_tenants(),
-        *settings.atomic_requests(),
-        *settings.cors_headers(),
+        *settings.check_observe_only(),
+        *(fault for alias in current().DATABASES for fault in settings.check_alias(alias)),
+        *settings.check_routing(),
+        *settings.check_key_routers(),
+        *settings.check_tenant_tables(),
+        *settings.check_atomic_requests(),
+        *settings.check_cors_headers(),
     ]
 
 
@@ -62,28 +62,28 @@ def find_view_faults() -> list[Cause]:
     protections = protections_of(in_use)
     policies = resolve_policies(protections)
     messages = [
-        *views.not_in_force(in_use),
-        *views.chosen_ids(in_use),
-        *views.wrapped_by_atomic(in_use),
+        *views.check_in_force(in_use),
+        *views.check_chosen_ids(in_use),
+        *views.check_outer_transactions(in_use),
         *(fault for protection in protections for fault in views.check_protection(protection)),
-        *(fault for alias in current().DATABASES for fault in settings.isolation_level(alias, policies)),
-        *settings.late_requests(policies),
-        *views.tenants(protections),
-        *views.derived_keys(protections),
-        *views.shared_names(protections),
-        *unprotected_endpoints(in_use),
+        *(fault for alias in current().DATABASES for fault in settings.check_isolation_option(alias, policies)),
+        *settings.check_late_requests(policies),
+        *views.check_tenants(protections),
+        *views.check_derived_keys(protections),
+        *views.check_shared_names(protections),
+        *check_endpoints(in_use),
     ]
     return group_by_cause(messages)
 
 
 @register(TAG)
 def check_operations(**_: Any) -> list[CheckMessage]:
-    return [] if problems() else list(operation_faults())
+    return [] if problems() else list(check_definitions())
 
 
 @register(TAG)
 def check_values(**_: Any) -> list[CheckMessage]:
-    return [] if problems() else list(lost_classes())
+    return [] if problems() else list(check_annotations())
 
 
 @register(TAG, deploy=True)
@@ -91,7 +91,7 @@ def check_deployment(**_: Any) -> list[CheckMessage]:
     if problems() or django_settings.DEBUG or not current().FAILPOINTS_ENABLED:
         return []
     hint = "Enable FAILPOINTS_ENABLED in tests only."
-    return [found("W010", "An environment variable can make this process kill or stop itself.", hint)]
+    return [build_message("W010", "An environment variable can make this process kill or stop itself.", hint)]
 
 
 @register(Tags.database, TAG)
@@ -106,7 +106,7 @@ def check_databases(
     return [
         adjust_level(fault)
         for alias in aliases
-        for fault in database_faults(alias, policies, with_encryption=with_encryption)
+        for fault in check_database(alias, policies, with_encryption=with_encryption)
     ]
 
 
@@ -114,7 +114,7 @@ def check_databases(
 def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
     if problems():
         return []
-    return [fault for alias in databases or () if alias in current().DATABASES for fault in vanished_names(alias)]
+    return [fault for alias in databases or () if alias in current().DATABASES for fault in check_vanished_names(alias)]
 
 
 def find_health_faults(alias: str, *, with_encryption: bool = False) -> list[CheckMessage]:

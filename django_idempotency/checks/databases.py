@@ -23,33 +23,33 @@ from ..storage.layouts import is_flat
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transaction_state import time_limit
-from .health import health, is_migrating, is_testing
-from .ids import found
-from .layouts import other_layout, separate_commits
-from .policies import Policies, alias_of, isolation
+from .health import check_health, is_migrating, is_testing
+from .ids import build_message
+from .layouts import check_citus, report_other_layout
+from .policies import Policies, alias_of, check_isolation
 
 _APP = "django_idempotency"
 _NO_RIGHT = "42501"
 
 
-def database_faults(alias: str, policies: Policies, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
+def check_database(alias: str, policies: Policies, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
     try:
         with time_limit(alias):
-            yield from _faults(connections[alias], policies, with_encryption=with_encryption)
+            yield from _check_connection(connections[alias], policies, with_encryption=with_encryption)
     except DatabaseFailure as error:
         if sqlstate(error) == "55P03":
-            yield found(
+            yield build_message(
                 "E030",
                 f"A table on {alias!r} is locked, and requests may wait for it too.",
                 "Find out who holds the lock, or waits for it. It may be a migration, a backup or maintenance.",
             )
         elif is_missing(error):
-            yield from _lacking(alias, ["a table of this app"])
+            yield from _report_missing(alias, ["a table of this app"])
         elif sqlstate(error) == "25006":
-            yield _read_only(alias)
+            yield _report_read_only(alias)
         elif sqlstate(error) == _NO_RIGHT:
-            yield found(
+            yield build_message(
                 "E035",
                 f"The role of {alias!r} lacks a right on a table of this app.",
                 "GRANT SELECT, INSERT, UPDATE, DELETE on idempotency_key, idempotency_outcome_count and "
@@ -57,28 +57,30 @@ def database_faults(alias: str, policies: Policies, *, with_encryption: bool = T
             )
         else:
             # The message of the error may contain the password.
-            yield found(
+            yield build_message(
                 "E030",
                 f"{alias!r} did not answer ({error_class(error)}).",
                 "Does the server run? Is its entry in settings.DATABASES right?",
             )
 
 
-def _faults(connection: BaseDatabaseWrapper, policies: Policies, *, with_encryption: bool) -> Iterator[CheckMessage]:
+def _check_connection(
+    connection: BaseDatabaseWrapper, policies: Policies, *, with_encryption: bool
+) -> Iterator[CheckMessage]:
     alias = connection.alias
     if connection.vendor == "postgresql":
-        yield from _server(connection, policies)
+        yield from _check_server(connection, policies)
     if connection.vendor == "mysql" and (reason := refusal(connection)):
-        yield found(
+        yield build_message(
             "E002",
             f"Keys cannot be kept on {alias!r}: {reason}.",
             "Use PostgreSQL, MariaDB 10.11 or later, or a single primary of MySQL 8.4 or later.",
         )
         return
-    if pending := _pending(connection):
+    if pending := _find_pending_migrations(connection):
         if is_migrating():
             return  # The checks run first. The migrations follow.
-        yield found(
+        yield build_message(
             "W031",
             f"{', '.join(pending)} is not applied on {alias!r}, so no keys can be recorded there.",
             advise_to_migrate(alias),
@@ -86,25 +88,25 @@ def _faults(connection: BaseDatabaseWrapper, policies: Policies, *, with_encrypt
         return
     if connection.vendor == "mysql":
         write_nothing(connection)
-    faults = list(_table(connection, policies)) if connection.vendor == "postgresql" else []
+    faults = list(_check_table(connection, policies)) if connection.vendor == "postgresql" else []
     yield from faults
     can_be_read = not any(str(fault.id).endswith(("E032", "E035", "E081")) for fault in faults)
     # Where tests are to run, nobody sweeps.
     if can_be_read and not is_migrating() and not is_testing():
         if connection.vendor == "postgresql":
             inspection.lock_like_a_claim(connection)
-        yield from health(connection, with_encryption=with_encryption)
+        yield from check_health(connection, with_encryption=with_encryption)
 
 
-def _read_only(alias: str) -> CheckMessage:
-    return found(
+def _report_read_only(alias: str) -> CheckMessage:
+    return build_message(
         "E033",
         f"{alias!r} is read-only. It is a replica, or its settings say so.",
         "Point the alias at the primary: keys are written where the effects commit.",
     )
 
 
-def _pending(connection: BaseDatabaseWrapper) -> list[str]:
+def _find_pending_migrations(connection: BaseDatabaseWrapper) -> list[str]:
     """Return the migrations of this app that are not applied."""
     try:
         with transaction.atomic(using=connection.alias):
@@ -133,22 +135,22 @@ def _has_tables(alias: str) -> bool:
     return True
 
 
-def _server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
+def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     alias, server = connection.alias, inspection.server(connection)
     if server.read_only:
-        yield _read_only(alias)
+        yield _report_read_only(alias)
     if server.denied_for_standby:
-        yield found(
+        yield build_message(
             "E035",
             f"{alias!r} has a synchronous standby, and its role may not call pg_logical_emit_message. No commit can be "
             "confirmed, so each protected request gets 503.",
             f"As a superuser, in this database: GRANT EXECUTE ON FUNCTION {server.denied_for_standby} TO that role.",
         )
-    yield from isolation("E034", alias, server.isolation, policies)
-    lock_waits = [policy.max_wait for policy in _on(alias, policies) if not polls_on_double_click(policy)]
+    yield from check_isolation("E034", alias, server.isolation, policies)
+    lock_waits = [policy.max_wait for policy in _select_policies(alias, policies) if not polls_on_double_click(policy)]
     longest = max(lock_waits, default=timedelta(0))
     if longest >= 2 * server.deadlock_timeout:
-        yield found(
+        yield build_message(
             "W038",
             f"On {alias!r} a duplicate may wait {in_seconds(longest)} (max_wait), and deadlock_timeout is "
             f"{in_seconds(server.deadlock_timeout)}. If the duplicate holds a row that the first request "
@@ -156,7 +158,7 @@ def _server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[Che
             "Keep max_wait below twice the deadlock_timeout of the server.",
         )
     if timedelta(0) < server.statement_timeout <= longest:
-        yield found(
+        yield build_message(
             "W039",
             f"On {alias!r} a duplicate may wait {in_seconds(longest)} (max_wait), and statement_timeout ends "
             f"that after {in_seconds(server.statement_timeout)}, so it gets 503 store-unavailable, not 409.",
@@ -164,18 +166,18 @@ def _server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[Che
         )
 
 
-def _table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
+def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
     alias, flat = connection.alias, inspection.flat_layout(connection)
     if bool(flat) != is_flat(alias):
-        yield from other_layout(alias)
+        yield from report_other_layout(alias)
         return
     layout = flat or inspection.layout(connection)
     if layout.missing:
-        yield from _lacking(alias, layout.missing)
+        yield from _report_missing(alias, layout.missing)
         return
-    yield from separate_commits(connection)
+    yield from check_citus(connection)
     if layout.denied:
-        yield found(
+        yield build_message(
             "E035",
             f"The role of {alias!r} needs {', '.join(layout.denied)}.",
             "As the owner of the tables: GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_key, "
@@ -186,13 +188,13 @@ def _table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[Chec
         )
         return
     if not flat:
-        yield from _cover(alias, read_reach(connection), layout.may_create, policies)
+        yield from _check_partitions(alias, read_reach(connection), layout.may_create, policies)
 
 
-def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
+def _report_missing(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
     if is_migrating():
         return  # It is the remedy.
-    yield found(
+    yield build_message(
         "E032",
         f"{alias!r} lacks {', '.join(missing)}.",
         "The migrations create them: do not replace these by MIGRATION_MODULES, and restore dumps with their "
@@ -203,8 +205,8 @@ def _lacking(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:
     )
 
 
-def _cover(alias: str, cover: timedelta, may_create: bool, policies: Policies) -> Iterator[CheckMessage]:
-    longest = max((policy.retention for policy in _on(alias, policies)), default=current().RETENTION)
+def _check_partitions(alias: str, cover: timedelta, may_create: bool, policies: Policies) -> Iterator[CheckMessage]:
+    longest = max((policy.retention for policy in _select_policies(alias, policies)), default=current().RETENTION)
     # No check knows all functions under once. They may keep their records for longer than any view.
     if cover >= alarming_reach(current().MAX_RETENTION):
         return
@@ -219,7 +221,7 @@ def _cover(alias: str, cover: timedelta, may_create: bool, policies: Policies) -
     else:
         then = f"Claims are refused with 503 in {left.total_seconds() / 86400:.1f} days, if nobody makes more."
     reach = f"end {cover.total_seconds() / 86400:.1f} days from now" if cover else "do not cover this moment"
-    yield found(
+    yield build_message(
         "E036" if short and not may_create else "W037",
         f"The partitions of {alias!r} {reach}, and records are kept for {longest}. {then}",
         f"Run manage.py idempotency partitions --database {alias} as the owner of the table, once a day, or "
@@ -227,5 +229,5 @@ def _cover(alias: str, cover: timedelta, may_create: bool, policies: Policies) -
     )
 
 
-def _on(alias: str, policies: Policies) -> Iterator[ResolvedPolicy]:
+def _select_policies(alias: str, policies: Policies) -> Iterator[ResolvedPolicy]:
     return (policy for _, policy in policies if alias_of(policy) in (alias, None))

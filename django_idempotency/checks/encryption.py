@@ -15,14 +15,14 @@ from ..retention.chunks import split
 from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
 from ..storage.encryption_ids import needed_by_records, needed_by_staged_tasks
-from .ids import found
+from .ids import build_message
 
 # No index has the encryption key, and monitoring asks every minute. A key that one record in a thousand needs is in a
 # sample of this size with a probability of 99%.
 _SAMPLE = 5000
 
 
-def missing_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMessage]:
+def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMessage]:
     """:param is_thorough: read all sealed records instead of a sample, if the project uses encryption."""
     listed = {key.id for key in current().ENCRYPTION_KEYS or ()}
     chunks = split(connections[alias]) if is_thorough and listed else [_sample_sealed(alias)]
@@ -33,7 +33,7 @@ def missing_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckM
     }
     for key_id in sorted({each for ids in needed.values() for each in ids} - listed):
         users = " and ".join(name for name, ids in needed.items() if key_id in ids)
-        yield found(
+        yield build_message(
             "W074",
             f"On {alias!r}, {users} need the encryption key with the id {key_id.hex()}, which is missing.",
             "Put it back at the end of IDEMPOTENCY['ENCRYPTION_KEYS']. Until then, retries that need it get 503, and "

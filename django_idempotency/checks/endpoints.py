@@ -9,16 +9,16 @@ from django.core.checks import CheckMessage
 from ..conf import current
 from ..discovery.endpoints import find_endpoints
 from ..discovery.views import ViewInUse
-from .ids import found
+from .ids import build_message
 
 
-def unprotected_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+def check_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     reports_all = current().UNPROTECTED is not None
     if not reports_all:
         views = [view for view in views if view.omission]
     for each in find_endpoints(views):
         if each.needs_protection and each.omission:
-            yield found(
+            yield build_message(
                 "W083",
                 f"protect() has left the view as it is, so a retry runs again. {each.omission.reason}",
                 "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in "
@@ -26,7 +26,7 @@ def unprotected_endpoints(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
                 each.view,
             )
         elif each.needs_protection and reports_all:
-            yield found(
+            yield build_message(
                 "W028",
                 "The endpoint is not protected, so a retry runs again.",
                 "Add IdempotencyMixin or a decorator to the view, or the URL to IDEMPOTENCY['UNPROTECTED'].",

@@ -17,7 +17,7 @@ from ..monitoring import history
 from ..storage.ages import needs_review
 from ..storage.causes import unfinished_keys
 from ..storage.transaction_state import time_limit
-from .ids import found
+from .ids import build_message
 
 # One failure is what retries are for, and a deployment can cause a second one.
 _REPEATEDLY = 3
@@ -37,10 +37,10 @@ def has_failed_repeatedly() -> Q:
     return repeated & ~needs_review()
 
 
-def failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
+def report_failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
     claims = unfinished_keys(alias).filter(has_failed_repeatedly())
     if oldest := claims.order_by("claimed_at").values_list("pk", flat=True).first():
-        yield found(
+        yield build_message(
             "W070",
             f"{number_of(number, 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
             f"manage.py idempotency show {oldest} says why, and what is done already, such as a charge. Mend the "
@@ -48,14 +48,14 @@ def failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
         )
 
 
-def failing_endpoints() -> Iterator[CheckMessage]:
+def check_failing_endpoints() -> Iterator[CheckMessage]:
     # The short period shows an outage of a busy endpoint soon, and the long one shows slow work that fails.
     latest = history.totals(since=timedelta(minutes=5))
     for endpoint, counts in history.totals(since=timedelta(hours=1)).items():
         failures = _describe_lasting_failures(endpoint, Counter(counts), Counter(latest.get(endpoint, {})))
         if failures:
             hint = "The loggers django_idempotency and django.request, or the worker, say why."
-            yield found("W071", f"{endpoint} keeps failing. {failures}", hint)
+            yield build_message("W071", f"{endpoint} keeps failing. {failures}", hint)
 
 
 def _describe_lasting_failures(endpoint: str, hour: Counter[str], latest: Counter[str]) -> str | None:

@@ -33,9 +33,9 @@ from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog
-from .encryption import missing_encryption_keys
-from .failures import failing_endpoints, failing_keys, has_failed_repeatedly
-from .ids import found, short_id
+from .encryption import check_encryption_keys
+from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
+from .ids import build_message, short_id
 
 HEALTH = {
     "E030": "Connect to the primary",
@@ -76,23 +76,23 @@ _MOST_DEAD = 250_000
 _SOME_DEAD, _NO_VACUUM = 10_000, timedelta(minutes=10)
 
 
-def health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterator[CheckMessage]:
+def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterator[CheckMessage]:
     """Judge a database whose tables exist and can be read."""
     troubled = count_troubled(connection.alias)
-    yield from _sweeper(connection.alias, troubled.unswept, troubled.longest_stale)
+    yield from _check_sweeper(connection.alias, troubled.unswept, troubled.longest_stale)
     if troubled.needs_review:
-        yield from _reviews(connection.alias, troubled.needs_review)
-    yield from _unanswered_calls(connection.alias)
-    yield from _unsent_tasks(connection.alias)
+        yield from _report_reviews(connection.alias, troubled.needs_review)
+    yield from _check_unanswered_calls(connection.alias)
+    yield from _check_unsent_tasks(connection.alias)
     if with_encryption:
-        yield from missing_encryption_keys(connection.alias, is_thorough=_is_checking_deployment())
+        yield from check_encryption_keys(connection.alias, is_thorough=_is_checking_deployment())
     if troubled.failing:
-        yield from failing_keys(connection.alias, troubled.failing)
+        yield from report_failing_keys(connection.alias, troubled.failing)
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
-        yield from failing_endpoints()
-    yield from _pruning(connection.alias)
+        yield from check_failing_endpoints()
+    yield from _check_pruning(connection.alias)
     if store_for(connection.alias).partitioned:
-        yield from _vacuum(connection)
+        yield from _check_vacuum(connection)
 
 
 def adjust_level(message: CheckMessage) -> CheckMessage:
@@ -123,10 +123,10 @@ def is_migrating() -> bool:
     return "migrate" in command and command.isidentifier()  # The module that gunicorn serves has a dot or a colon.
 
 
-def _sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
+def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
     how = f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}."
     if number:
-        yield found(
+        yield build_message(
             "W050",
             f"{number_of(number, 'claim')} on {alias!r} should have been swept, the first one {in_words(longest)} ago.",
             f"{how} If a sweeper runs, its log says why it does not get through.",
@@ -139,7 +139,7 @@ def _sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessa
             return
         if ago is None or ago > _NO_SWEEP:
             since = "No sweep is known" if ago is None else f"The last sweep was {in_words(ago)} ago"
-            yield found("W050", f"{since} on {alias!r}, and this project has operations.", how)
+            yield build_message("W050", f"{since} on {alias!r}, and this project has operations.", how)
 
 
 class TroubledKeys(NamedTuple):
@@ -161,10 +161,10 @@ def count_troubled(alias: str, *, unswept_after: timedelta = _NO_SWEEP) -> Troub
     return TroubledKeys(**totals)
 
 
-def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
+def _check_unsent_tasks(alias: str) -> Iterator[CheckMessage]:
     backlog = measure_backlog(alias)
     if backlog.oldest > _NO_SWEEP:
-        yield found(
+        yield build_message(
             "W073",
             f"{alias!r} has {number_of(backlog.staged, 'unsent task')}, the oldest for {in_words(backlog.oldest)}.",
             "The admin shows the last error of each. If there is none, run manage.py idempotency sweep, as a role "
@@ -172,11 +172,11 @@ def _unsent_tasks(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _reviews(alias: str, number: int) -> Iterator[CheckMessage]:
+def _report_reviews(alias: str, number: int) -> Iterator[CheckMessage]:
     claims = unfinished_keys(alias).filter(needs_review()).annotate(age=span(Now(), F("claimed_at")))
     oldest: Any = claims.order_by("claimed_at").values_list("pk", "age", named=True).first()
     if oldest is not None:
-        yield found(
+        yield build_message(
             "W053",
             f"{number_of(number, 'key')} on {alias!r} must be reviewed by a person. The oldest has been in "
             f"flight for {in_words(oldest.age)}: {oldest.pk}.",
@@ -185,18 +185,18 @@ def _reviews(alias: str, number: int) -> Iterator[CheckMessage]:
         )
 
 
-def _unanswered_calls(alias: str) -> Iterator[CheckMessage]:
+def _check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:
     now = store_for(alias).now()
     expired = unfinished_keys(alias).filter(lease_expires_at__lte=Now()).order_by("lease_expires_at")
     first_ids = list(expired.values_list("pk", flat=True)[:_MOST_CLAIMS])  # Sorting whole rows takes much longer.
     rows = claims_by_id(alias, first_ids).values_list("pk", "operation", "steps", named=True)
-    claims = ((claim.pk, partial(_remembered_for, claim, now)) for claim in rows)
+    claims = ((claim.pk, partial(_find_time_left, claim, now)) for claim in rows)
     unanswered = sorted(call for call in skip_unreadable(alias, claims) if call is not None)
     if unanswered:
         left, first = unanswered[0]
         is_past = left <= timedelta(0)
         when = f"was forgotten {in_words(-left)} ago" if is_past else f"will be forgotten in {in_words(left)}"
-        yield found(
+        yield build_message(
             "W051",
             f"Other systems did not answer {number_of(len(unanswered), 'call')} on {alias!r}, and forget calls after "
             f"some time. The first one {when}: {first}.",
@@ -204,7 +204,7 @@ def _unanswered_calls(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _remembered_for(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
+def _find_time_left(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
     """Return for how long the other system remembers the open call of a claim. None if the call may be sent again."""
     definition = load_operations().get(claim.operation) if claim.operation else None
     if definition is None or claim.steps is None:
@@ -215,7 +215,7 @@ def _remembered_for(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
     return definition.options_of(call).retention - timedelta(seconds=now - call.started_at), claim.pk
 
 
-def _pruning(alias: str) -> Iterator[CheckMessage]:
+def _check_pruning(alias: str) -> Iterator[CheckMessage]:
     if store_for(alias).partitioned:
         connection = connections[alias]
         # Also of partitions that pruning leaves alone: after a restore, their comments may be missing.
@@ -226,7 +226,7 @@ def _pruning(alias: str) -> Iterator[CheckMessage]:
         sealed = IdempotencyKey.objects.using(alias).filter(state=State.SEALED.value)
         expired = sealed.aggregate(age=span(Now(), Min("expires_at")))["age"] or timedelta(0)
     if expired > _NO_PRUNING:
-        yield found(
+        yield build_message(
             "W054",
             f"Records on {alias!r} expired {expired.days} days ago and were not removed.",
             f"Run manage.py idempotency prune --database {alias} as the owner of the table, once an hour, or the task "
@@ -234,14 +234,14 @@ def _pruning(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _vacuum(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+def _check_vacuum(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     upkeep = inspection.upkeep(connection)
     ago = upkeep.vacuumed
     never = ago is None or ago > _NO_VACUUM
     if upkeep.dead < (_SOME_DEAD if never else _MOST_DEAD):
         return
     when = "it was never vacuumed" if ago is None else f"the last vacuum was {in_words(ago)} ago"
-    yield found(
+    yield build_message(
         "W052",
         f"On {connection.alias!r} {upkeep.dead} dead rows are in idempotency_key_in_flight, and {when}.",
         "Is autovacuum on, and does it have free workers? If it runs and removes nothing, something holds an old "

@@ -10,7 +10,7 @@ def short_id(message: checks.CheckMessage) -> str:
     return str(message.id).rpartition(".")[2]
 
 
-def found(id: str, message: str, hint: str, obj: object = None) -> checks.CheckMessage:
+def build_message(id: str, message: str, hint: str, obj: object = None) -> checks.CheckMessage:
     """Return an error or a warning, as the id says. ``health.adjust_level`` has the exceptions."""
     level = checks.Error if id.startswith("E") else checks.Warning
     return level(message, hint=hint, obj=obj, id=f"django_idempotency.{id}")

@@ -11,10 +11,10 @@ from ..core.wording import advise_to_migrate
 from ..storage import citus
 from ..storage.layouts import is_flat
 from .health import is_migrating
-from .ids import found
+from .ids import build_message
 
 
-def separate_commits(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+def check_citus(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     if is_migrating() or not citus.is_installed(connection):
         return
     if is_flat(connection.alias):
@@ -24,7 +24,7 @@ def separate_commits(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
         tables = list(citus.find_unguarded(connection))
         hint = f"{advise_to_migrate(connection.alias)} That adds triggers for two-phase commit."
     if tables:
-        yield found(
+        yield build_message(
             "E080",
             f"On {connection.alias!r}, Citus commits {', '.join(tables)} apart from the tables on its workers. A crash "
             "can double or lose an effect.",
@@ -32,9 +32,9 @@ def separate_commits(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
         )
 
 
-def other_layout(alias: str) -> Iterator[CheckMessage]:
+def report_other_layout(alias: str) -> Iterator[CheckMessage]:
     if not is_migrating():
-        yield found(
+        yield build_message(
             "E081",
             f"The table of keys on {alias!r} is not as IDEMPOTENCY['FLAT_DATABASES'] says.",
             advise_to_migrate(alias) if is_flat(alias) else f"It has no partitions. List {alias!r} there.",

@@ -21,17 +21,17 @@ from ..retention.chunks import latest
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.transaction_state import time_limit
-from .ids import found
+from .ids import build_message
 
 
-def vanished_names(alias: str) -> Iterator[CheckMessage]:
+def check_vanished_names(alias: str) -> Iterator[CheckMessage]:
     try:
         with time_limit(alias):
-            used = _used_endpoints(alias)
+            used = _find_used_endpoints(alias)
     except DatabaseFailure:
         return  # The checks of the database say why.
     for name, remedy in dict(_find_vanished(used)).items():
-        yield found(
+        yield build_message(
             "W072",
             f"Keys on {alias!r} were recently used for {name!r}, and nothing protected has that name now. If it was "
             "moved or renamed, retries run again.",
@@ -39,7 +39,7 @@ def vanished_names(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def _used_endpoints(alias: str) -> list[str]:
+def _find_used_endpoints(alias: str) -> list[str]:
     records = [chunk.filter(expires_at__gt=Now()) for chunk in latest(connections[alias])]
     used: set[str] = set()
     for keys in (unfinished_keys(alias), *records):

@@ -10,17 +10,17 @@ from ..conf import current
 from ..core.operations import CallOptions, Definition
 from ..core.wording import in_seconds
 from ..discovery.operations import load_operations
-from .ids import found
+from .ids import build_message
 
 
-def operation_faults() -> Iterator[CheckMessage]:
+def check_definitions() -> Iterator[CheckMessage]:
     for each in load_operations().values():
         policy = current().resolve(each.policy)
         for system, options in each.systems.items():
-            yield from _system_faults(each, system, options)
+            yield from _check_system(each, system, options)
         pause = each.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
         if policy.longest_pause < pause.total_seconds():
-            yield found(
+            yield build_message(
                 "W061",
                 f"While the outcome of {each.name!r} is unknown, a client may be told to wait for {in_seconds(pause)} "
                 "after the lease (stale_after and a minute). That is more than half of the retention of "
@@ -31,11 +31,11 @@ def operation_faults() -> Iterator[CheckMessage]:
             )
 
 
-def _system_faults(definition: Definition, system: str | None, options: CallOptions) -> Iterator[CheckMessage]:
+def _check_system(definition: Definition, system: str | None, options: CallOptions) -> Iterator[CheckMessage]:
     cap, policy = current().RENEWAL_CAP, current().resolve(definition.policy)
     to = f" to {system!r}" if system else ""
     if options.timeout >= cap:
-        yield found(
+        yield build_message(
             "W040",
             f"A call of {definition.name!r}{to} may take {in_seconds(options.timeout)}, and its lease is "
             f"renewed for {in_seconds(cap)} (RENEWAL_CAP). After that, another process may send the call again "
@@ -45,7 +45,7 @@ def _system_faults(definition: Definition, system: str | None, options: CallOpti
         )
     soonest = policy.lease + definition.time_for_sweeper
     if not definition.needs_person(options) and soonest >= options.last_resend:
-        yield found(
+        yield build_message(
             "W041",
             f"If a call of {definition.name!r}{to} has no answer, a sweeper takes it over after about "
             f"{in_seconds(soonest)} (lease, stale_after and a minute). It needs review after "
@@ -56,7 +56,7 @@ def _system_faults(definition: Definition, system: str | None, options: CallOpti
             definition.name,
         )
     if options.takes_keys and policy.retention < options.retention:
-        yield found(
+        yield build_message(
             "W044",
             f"Records of {definition.name!r} are kept for {in_seconds(policy.retention)}, and the other system "
             f"remembers its keys for {in_seconds(options.retention)}. If a client uses a key again in between, the "

@@ -10,19 +10,19 @@ from django.db import DEFAULT_DB_ALIAS, router
 from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
-from ..discovery.protections import resolved
+from ..discovery.protections import resolve_policy
 from ..discovery.views import Protection
 from ..models import IdempotencyKey
 from ..scopes import written_to
 from .causes import name_some
-from .ids import found
+from .ids import build_message
 
 Policies = Sequence[tuple[str, ResolvedPolicy]]
 
 
 def resolve_policies(protections: Sequence[Protection]) -> Policies:
     """Return each protected view with its policy. If there is none yet, the settings stand for it."""
-    named = [(protection.view, resolved(protection)) for protection in protections]
+    named = [(protection.view, resolve_policy(protection)) for protection in protections]
     sound = [(view, policy) for view, policy in named if isinstance(policy, ResolvedPolicy)]
     return sound or [("the settings", current().resolve(IdempotencyPolicy()))]
 
@@ -37,12 +37,12 @@ def alias_of(policy: ResolvedPolicy) -> str | None:
     return None if is_left_open else alias
 
 
-def isolation(id: str, alias: str, level: str, policies: Policies) -> Iterator[CheckMessage]:
+def check_isolation(id: str, alias: str, level: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level of a database."""
     here = [(who, policy.mode) for who, policy in policies if alias_of(policy) in (alias, None)]
     atomic = [who for who, mode in here if mode is IdempotencyMode.ATOMIC]
     if atomic and level != "read committed":
-        yield found(
+        yield build_message(
             id,
             f"Transactions on {alias!r} are {level.upper()}. Under this level one key can be claimed twice, so claims "
             f"in ATOMIC mode get 503. The mode is ATOMIC for {name_some(atomic)}.",

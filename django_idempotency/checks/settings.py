@@ -25,20 +25,20 @@ from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
 from .causes import name_some
-from .ids import found
-from .policies import Policies, alias_of, isolation
+from .ids import build_message
+from .policies import Policies, alias_of, check_isolation
 
 
-def observe_only() -> Iterator[CheckMessage]:
+def check_observe_only() -> Iterator[CheckMessage]:
     if current().OBSERVE_ONLY:
-        yield found(
+        yield build_message(
             "W012",
             "IDEMPOTENCY['OBSERVE_ONLY'] is on: keys are counted, and no request is protected.",
             "Remove it when you know from the counts which keys clients send. Until then, a retry has its effect "
             "again.",
         )
         if any(isinstance(each, KeyRouter) for each in router.routers):
-            yield found(
+            yield build_message(
                 "E046",
                 "A KeyRouter follows the key of a request, and IDEMPOTENCY['OBSERVE_ONLY'] lets no request claim one. "
                 "So protected views would read and write their rows on another server.",
@@ -47,41 +47,43 @@ def observe_only() -> Iterator[CheckMessage]:
             )
 
 
-def database(alias: str) -> Iterator[CheckMessage]:
+def check_alias(alias: str) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
     vendor, entry = connections[alias].vendor, connections.settings[alias]
     # A project may be built without any database. Django gives it the dummy backend then.
     has_database = any(each["ENGINE"] != "django.db.backends.dummy" for each in connections.settings.values())
     if has_database and vendor not in ("postgresql", "mysql", "sqlite"):
-        yield found(
+        yield build_message(
             "E002",
             f"Keys cannot be kept in {vendor!r} ({alias!r}).",
             "Use PostgreSQL, MariaDB or MySQL, or SQLite to try it out.",
         )
     # Imported only here: without PostgreSQL, its driver may not be installed.
     if vendor == "postgresql" and not import_string("django.db.backends.postgresql.psycopg_any.is_psycopg3"):
-        yield found("E003", f"{alias!r} is reached through psycopg2.", 'Install psycopg 3, such as "psycopg[binary]".')
+        yield build_message(
+            "E003", f"{alias!r} is reached through psycopg2.", 'Install psycopg 3, such as "psycopg[binary]".'
+        )
     if vendor in ("mysql", "sqlite") and entry["TIME_ZONE"] not in (None, "UTC", "Etc/UTC"):
-        yield found(
+        yield build_message(
             "E009",
             f"Times on {alias!r} are kept in {entry['TIME_ZONE']}, and leases and retention are measured in UTC.",
             "Remove TIME_ZONE from its entry in settings.DATABASES, or keep the keys in another database.",
         )
     if vendor == "sqlite" and str(entry["OPTIONS"].get("transaction_mode")).upper() not in ("IMMEDIATE", "EXCLUSIVE"):
-        yield found(
+        yield build_message(
             "W008",
             f"Transactions on {alias!r} begin as readers. If two requests claim keys at once, one of them gets 503.",
             "Set OPTIONS['transaction_mode'] to 'IMMEDIATE', so that they take turns.",
         )
     if entry["ENGINE"].startswith("django_pg_real_pool"):
-        yield found(
+        yield build_message(
             "W060",
             f"The engine of {alias!r} closes its connection after each transaction, which looks like an outage. Only "
             "ATOMIC mode works there: in the other modes, a retry gets 503.",
             "Use the engine 'django.db.backends.postgresql' with OPTIONS['pool'], or PgBouncer.",
         )
     if not entry["AUTOCOMMIT"]:
-        yield found(
+        yield build_message(
             "E011",
             f"AUTOCOMMIT is off on {alias!r}, so transaction.atomic() does not commit there.",
             "Leave AUTOCOMMIT on. A response could be sent otherwise whose effect is never committed.",
@@ -91,7 +93,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
     alike = (other for other in connections if place(connections.settings[other]) == place(entry))
     # If each tenant has a schema, the answer of the router depends on the schema that is in use.
     if not (have_tenants_schemas() or any(router.allow_migrate_model(each, IdempotencyKey) for each in alike)):
-        yield found(
+        yield build_message(
             "E005",
             f"A router prevents the migrations of this app on {alias!r}.",
             "Let allow_migrate of the router return None or True there for the app 'django_idempotency', "
@@ -100,7 +102,7 @@ def database(alias: str) -> Iterator[CheckMessage]:
         )
 
 
-def routing() -> Iterator[CheckMessage]:
+def check_routing() -> Iterator[CheckMessage]:
     """Check the database that keys go to by default, and whether any effect goes there."""
     alias = alias_of(current().resolve(IdempotencyPolicy()))
     if alias is None:
@@ -109,20 +111,20 @@ def routing() -> Iterator[CheckMessage]:
     ours = set(apps.get_app_config("django_idempotency").get_models())
     written = {alias if follows_key(model) else written_to(model) for model in apps.get_models() if model not in ours}
     if written and written.isdisjoint({alias, None}):
-        yield found(
+        yield build_message(
             "E006",
             f"Keys go to {alias!r}, where no other model is written, so no effect commits together with its key.",
             "Let db_for_write of the router send IdempotencyKey where your models go, or set IDEMPOTENCY['USING'].",
         )
 
 
-def key_routers() -> Iterator[CheckMessage]:
+def check_key_routers() -> Iterator[CheckMessage]:
     for each in router.routers:
         if isinstance(each, KeyRouter):
             try:
                 each.models  # noqa: B018 - looks them up
             except LookupError as error:
-                yield found(
+                yield build_message(
                     "E013", f"A KeyRouter has a wrong label: {error}", 'Name apps, "shop", or models, "shop.Order".'
                 )
 
@@ -138,7 +140,7 @@ def follows_key(model: type[Model]) -> bool:
     return False
 
 
-def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
+def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
     """Check that an ``IdempotentModelAdmin`` keeps its keys in the database whose rows it shows."""
     with suppress(ImproperlyConfigured):  # Another check reports it.
         of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
@@ -147,7 +149,7 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
         is_misled = follows_key(model)
         if of_keys != of_rows and (is_misled or are_apart):
             harm = "change another row with the same id there" if is_misled else "commit them separately"
-            yield found(
+            yield build_message(
                 "E017",
                 f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "
                 f"another database, and {harm}.",
@@ -156,11 +158,11 @@ def model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> I
             )
 
 
-def hidden_databases() -> Iterator[CheckMessage]:
+def check_hidden_databases() -> Iterator[CheckMessage]:
     """Check that the project has said who may see keys outside the database of their account."""
     of_accounts = written_to(get_user_model()) or DEFAULT_DB_ALIAS
     if not problems() and current().ADMIN_DATABASES is None and set(current().DATABASES) != {of_accounts}:
-        yield found(
+        yield build_message(
             "W057",
             "The admin shows a person only the keys in the database of their account. Stuck keys in another database "
             "can go unnoticed.",
@@ -169,11 +171,11 @@ def hidden_databases() -> Iterator[CheckMessage]:
         )
 
 
-def tables_of_tenants() -> Iterator[CheckMessage]:
+def check_tenant_tables() -> Iterator[CheckMessage]:
     """Check that no schema of a tenant gets a table of keys. Its requests would use that one."""
     for setting, listed_apps in _apps_of_tenants().items() if have_tenants_schemas() else ():
         if any(getattr(each, "name", each).partition(".")[0] == "django_idempotency" for each in listed_apps):
-            yield found(
+            yield build_message(
                 "E059",
                 f"{setting} gives each tenant a table of keys. The sweeper, the pruner and status see only that of the "
                 "public schema, so nobody would finish or report an interrupted operation.",
@@ -194,10 +196,10 @@ def _apps_of_tenants() -> dict[str, Iterable[Any]]:
     return {f"{setting}[{name!r}]": kind.get("APPS", ()) for name, kind in kinds if name != public}
 
 
-def atomic_requests() -> Iterator[CheckMessage]:
+def check_atomic_requests() -> Iterator[CheckMessage]:
     wrapped = {alias: entry for alias, entry in connections.settings.items() if entry["ATOMIC_REQUESTS"]}
     if len({(entry["HOST"], entry["PORT"]) for entry in wrapped.values()}) > 1:
-        yield found(
+        yield build_message(
             "W014",
             f"ATOMIC_REQUESTS is on for several servers ({', '.join(wrapped)}). Each request opens a transaction on "
             "all of them, so it fails if one of them is down.",
@@ -206,10 +208,10 @@ def atomic_requests() -> Iterator[CheckMessage]:
         )
 
 
-def late_requests(policies: Policies) -> Iterator[CheckMessage]:
+def check_late_requests(policies: Policies) -> Iterator[CheckMessage]:
     blind = [view for view, policy in policies if policy.refuse_late and not policy.trust_uuid7]
     if blind and not current().FIRST_SENT_HEADER:
-        yield found(
+        yield build_message(
             "W016",
             f"{name_some(blind)} should refuse late requests (refuse_late), and no request says when it was "
             "first sent.",
@@ -217,29 +219,29 @@ def late_requests(policies: Policies) -> Iterator[CheckMessage]:
         )
 
 
-def cors_headers() -> Iterator[CheckMessage]:
+def check_cors_headers() -> Iterator[CheckMessage]:
     """Check what django-cors-headers lets pages on other origins send and read. By default, it is none of ours."""
     if not apps.is_installed("corsheaders"):
         return
     views, drf = views_in_use(), drf_inspection()
     preconditions = sorted({name for view in views for name in drf.find_precondition_headers(view)}) if drf else []
-    if missing := _unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions):
-        yield found(
+    if missing := _find_unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions):
+        yield build_message(
             "W015",
             f"Pages on other origins may not send {' and '.join(missing)}: the browser refuses the request, and only "
             'says "Failed to fetch".',
             f"Add {' and '.join(map(repr, missing))} to CORS_ALLOW_HEADERS. If your settings have none yet: from "
             f"corsheaders.defaults import default_headers; CORS_ALLOW_HEADERS = [*default_headers, *{missing}]",
         )
-    if missing := _unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After", "ETag" if preconditions else None):
-        yield found(
+    if missing := _find_unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After", "ETag" if preconditions else None):
+        yield build_message(
             "W015",
             f"Pages on other origins cannot read {' and '.join(missing)}, which they need for their next request.",
             f"Add {' and '.join(map(repr, missing))} to CORS_EXPOSE_HEADERS.",
         )
 
 
-def _unlisted(setting: str, *headers: str | None) -> list[str]:
+def _find_unlisted(setting: str, *headers: str | None) -> list[str]:
     known = {name.lower() for name in getattr(django_settings, setting, ())}
     return [name for name in headers if name and known.isdisjoint({name.lower(), "*"})]
 
@@ -247,7 +249,7 @@ def _unlisted(setting: str, *headers: str | None) -> list[str]:
 def check_listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
     """Check that DATABASES lists the database that keys go to."""
     if alias not in current().DATABASES:
-        yield found(
+        yield build_message(
             "E004",
             f"{who} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list, so each claim there fails.",
             f"Add {alias!r} to IDEMPOTENCY['DATABASES'] and migrate it, or name {' or '.join(current().DATABASES)} in "
@@ -260,12 +262,12 @@ def check_listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMess
 _LEVELS = {1: "read uncommitted", 2: "read committed", 3: "repeatable read", 4: "serializable"}
 
 
-def isolation_level(alias: str, policies: Policies) -> Iterator[CheckMessage]:
+def check_isolation_option(alias: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level in the settings. ``databases`` checks the default of the server."""
     vendor, options = connections[alias].vendor, connections.settings[alias]["OPTIONS"]
     level = options.get("isolation_level")
     if vendor == "postgresql" and level in _LEVELS:
-        yield from isolation("E007", alias, _LEVELS[level], policies)
+        yield from check_isolation("E007", alias, _LEVELS[level], policies)
     if vendor == "mysql" and "isolation_level" in options:
         # Without the option, Django sets READ COMMITTED. With None, the server decides.
-        yield from isolation("E007", alias, str(level or "of an unknown level").lower(), policies)
+        yield from check_isolation("E007", alias, str(level or "of an unknown level").lower(), policies)

@@ -24,12 +24,12 @@ from ..core.values.money import find_money_type
 from ..core.values.registry import class_named, find_class_name, find_functions
 from ..discovery.operations import load_operations
 from ..functions import registered_functions
-from .ids import found
+from .ids import build_message
 
 _JSON = (dict, list, str, bool, float, NoneType)
 
 
-def lost_classes() -> Iterator[CheckMessage]:
+def check_annotations() -> Iterator[CheckMessage]:
     _import_functions()
     for name, definition in list(load_operations().items()):
         for each in list(signature_of(definition.function).parameters.values())[1:]:
@@ -52,7 +52,7 @@ def _judge(what: str, name: str, annotation: Any, function: Callable[..., Any]) 
     # One at a time, so that an annotation that cannot be resolved does not hide the others.
     hints = _resolve(SimpleNamespace(__annotations__={"it": annotation}), getattr(getmodule(function), "__dict__", {}))
     for cls in dict.fromkeys(_find_lost(hints, [], in_class=False)):
-        yield found(
+        yield build_message(
             "W062",
             f"{what} of {name!r} is declared with {cls.__name__}, which does not come back from a record. Even in the "
             "first run, such a value is converted or refused.",

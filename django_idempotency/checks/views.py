@@ -15,12 +15,12 @@ from ..conf import current
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.states import IdempotencyMode
 from ..discovery.plain import has_unreached_protection
-from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolved
+from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..http.special_cases.tenants import ADVICE
 from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
-from .ids import found
+from .ids import build_message
 from .policies import alias_of
 from .settings import check_listed, follows_key
 
@@ -28,11 +28,11 @@ _AUTHENTICATION = "django.contrib.auth.middleware.AuthenticationMiddleware"
 _WITHOUT_TENANT = (*GENERIC, by_user_or_session)
 
 
-def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
     drf = drf_inspection()
     for view in views:
         if has_unreached_protection(view) or (drf and drf.has_unreached_mixin(view)):
-            yield found(
+            yield build_message(
                 "W019",
                 "Its protected dispatch() seems never to be called. Each retry runs again then.",
                 "Put the protected class before View among the base classes, and call super() in each dispatch(). If "
@@ -41,14 +41,14 @@ def not_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
             )
     if drf is not None:
         for where, what, hint in sorted({fault for view in views for fault in drf.find_faults(view)}):
-            yield found("E020", f"It {what}, which has no effect.", hint, where)
+            yield build_message("E020", f"It {what}, which has no effect.", hint, where)
 
 
-def chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
+def check_chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
     drf = drf_inspection()
     for view in views:
         if drf and drf.lets_clients_choose_automatic_id(view):
-            yield found(
+            yield build_message(
                 "W082",
                 "create_by_put lets clients choose a primary key that the database also assigns. A later POST fails "
                 "if a client has taken the next number, or the last one.",
@@ -58,15 +58,15 @@ def chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
             )
 
 
-def wrapped_by_atomic(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+def check_outer_transactions(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     for view in filter(_may_be_protected, views):
         for name, aliases in _find_outer_transactions(view).items():
             if aliases & _databases_of_keys(view):
                 why = "atomic() is around a view that must open its own transaction, so each request with a key fails."
-                yield found("E022", why, _MOVE_ATOMIC, name)
+                yield build_message("E022", why, _MOVE_ATOMIC, name)
             else:
                 why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
-                yield found("W058", why, _MOVE_ATOMIC, name)
+                yield build_message("W058", why, _MOVE_ATOMIC, name)
 
 
 _MOVE_ATOMIC = (
@@ -92,16 +92,16 @@ def _find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
 
 
 def _databases_of_keys(view: ViewInUse) -> set[str | None]:
-    policies = [resolved(protection) for protection in protections_of([view])]
+    policies = [resolve_policy(protection) for protection in protections_of([view])]
     aliases = {alias_of(policy) for policy in policies if isinstance(policy, ResolvedPolicy)}
     return aliases if aliases and None not in aliases else {*current().DATABASES}
 
 
 def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     """Check one protected view."""
-    policy = resolved(protection)
+    policy = resolve_policy(protection)
     if isinstance(policy, str):
-        yield found("E021", policy, "Correct the policy, or the setting that it names.", protection.view)
+        yield build_message("E021", policy, "Correct the policy, or the setting that it names.", protection.view)
         return
     if alias := alias_of(policy):
         yield from check_listed(alias, "Its keys", protection.view)
@@ -109,7 +109,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
         methods = sorted(protection.meant_for)
         result = "each retry runs again" if policy.verify is None else "each request gets 405"
-        yield found(
+        yield build_message(
             "W055",
             f"It takes {' and '.join(methods)}, and its policy protects only other methods, so {result}.",
             f"Set methods={methods} in its policy.",
@@ -119,7 +119,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
         if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
             yield from _check_anonymous(protection)
     elif protection.skips_decorator and policy.verify is None:
-        yield found(
+        yield build_message(
             "W045",
             "It lets everybody in, and a replay skips the decorators of its handler, also those above @idempotent. If "
             "one of them checks access, such as a signature, a stranger who knows a key gets its response.",
@@ -129,14 +129,14 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
         )
     # as_view() refuses these decorators, but a package may add its own later.
     if protection.skipped_guard:
-        yield found(
+        yield build_message(
             "E018",
             f"{protection.skipped_guard} checks access inside its handler, so a replay would skip it.",
             "Check access in permission_classes too, and silence this check then.",
             protection.view,
         )
     if released := policy.outcomes.released_successes:
-        yield found(
+        yield build_message(
             "W029",
             f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and the writes of "
             "the view are rolled back.",
@@ -152,7 +152,7 @@ def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
     for model in sorted(models if protection.endpoints else (), key=str):
         written = written_to(model)
         if written not in (alias, None) and not follows_key(model):
-            yield found(
+            yield build_message(
                 "E006",
                 f"The model is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
                 "not commit together.",
@@ -167,7 +167,7 @@ def _check_anonymous(protection: Protection) -> Iterator[CheckMessage]:
     if protection.asks_middleware and not _has_authentication_middleware():
         why = "takes its caller from request.user, and no AuthenticationMiddleware sets it"
     if why is not None:
-        yield found(
+        yield build_message(
             "W023",
             f"It {why}. The keys of anonymous callers have no scope, so they get 403 anonymous-scope.",
             "Set a scope in the policy that is different for each caller, such as by_user_or_session, or admit only "
@@ -189,7 +189,7 @@ def _has_authentication_middleware() -> bool:
     return False
 
 
-def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
+def check_tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     """Check that tenants do not share keys.
 
     If each tenant has a schema, users of two tenants can have the same id. If hosts are tenants, a user may have two.
@@ -199,7 +199,7 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
         return
     for protection, policy in _with_generic_scope(protections):
         if schemas:
-            yield found(
+            yield build_message(
                 "E024",
                 "Users of two tenants can have the same id, and would share their keys and responses.",
                 "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user.",
@@ -213,13 +213,13 @@ def tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
         yield _warn_of_hosts("IDEMPOTENCY")
 
 
-def derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
+def check_derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     """Check that operations in two databases derive different keys. No fingerprint is compared between them."""
     if not router.routers or len(current().DATABASES) == 1:
         return
     for protection, policy in _with_generic_scope(protections):
         if policy.mode is IdempotencyMode.PHASED and policy.using is None:
-            yield found(
+            yield build_message(
                 "W056",
                 "A router chooses the database of its keys, and their scope does not say which. One key of a user in "
                 "two tenants derives the same key for another system, which then returns the first tenant's result.",
@@ -231,7 +231,7 @@ def derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
 
 def _with_generic_scope(protections: Sequence[Protection]) -> Iterator[tuple[Protection, ResolvedPolicy]]:
     for protection in protections:
-        policy = resolved(protection)
+        policy = resolve_policy(protection)
         if isinstance(policy, ResolvedPolicy) and not protection.own_scope and policy.scope in _WITHOUT_TENANT:
             yield protection, policy
 
@@ -241,7 +241,7 @@ def _compares_host(policy: ResolvedPolicy) -> bool:
 
 
 def _warn_of_hosts(where: str) -> CheckMessage:
-    return found(
+    return build_message(
         "W042",
         "The project distinguishes hosts, and these keys do not. If hosts are tenants, a user could get the response "
         "of one tenant on the host of another.",
@@ -263,7 +263,7 @@ def _distinguishes_hosts() -> bool:
 _SITES = "django.contrib.sites.middleware.CurrentSiteMiddleware"
 
 
-def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
+def check_shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
     """Check that two views have two endpoint names. Otherwise, one view replays responses of the other."""
     by_name: dict[tuple[str, str], list[Protection]] = defaultdict(list)
     for protection in protections:
@@ -275,10 +275,10 @@ def shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
         message = "Several views have this endpoint name for one method, so one replays responses of another."
         if len(views) > 1 and named:
             hint = "Unless they are one endpoint to clients, set another endpoint in each policy."
-            yield found("W026", message, hint, name)
+            yield build_message("W026", message, hint, name)
         elif len(views) > 1:
             hint = (
                 "If they are one view, protect it once, and use that in each URL. Otherwise use functools.wraps in the "
                 "decorators below the protection, or set endpoint in each policy."
             )
-            yield found("E025", message, hint, name)
+            yield build_message("E025", message, hint, name)

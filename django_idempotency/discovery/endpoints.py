@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ..conf import current
 from ..core.fingerprint import EventRules
 from ..core.policy import ResolvedPolicy
-from .protections import drf_inspection, ninja_inspection, protections_of, resolved
+from .protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from .views import Omission, ViewInUse, find_unsafe_methods, views_in_use
 
 READ_ONLY = (
@@ -98,7 +98,7 @@ def _methods_behind_signatures(view: ViewInUse) -> set[str]:
 def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:
     policies: dict[str, ResolvedPolicy] = {}
     for protection in protections_of([view]):
-        policy = resolved(protection)
+        policy = resolve_policy(protection)
         if isinstance(policy, ResolvedPolicy):  # Otherwise each request fails, and E021 says why.
             policies |= {method: policy for _, method in protection.endpoints if method in policy.methods}
     return policies

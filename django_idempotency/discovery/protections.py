@@ -47,7 +47,7 @@ def ninja_inspection() -> ModuleType | None:
     return ninja
 
 
-def resolved(protection: Protection) -> ResolvedPolicy | str:
+def resolve_policy(protection: Protection) -> ResolvedPolicy | str:
     """Return the policy with the settings filled in, or a message about what is wrong with it."""
     if not isinstance(protection.policy, IdempotencyPolicy):
         return f"idempotency_policy must be an IdempotencyPolicy or None, not {protection.policy!r}."

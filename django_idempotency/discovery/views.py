@@ -95,7 +95,7 @@ class ViewInUse:
         outside = _find_layers_between([self.callback, *methods], [origin, *protections])
         outside += _list_layers(dispatches)
         for protection in protections:
-            outside += _listed_above_protection(protection)
+            outside += _list_decorators_above_protection(protection)
         return find_transactions(outside, around=[self.view, *protections, *dispatches])
 
 
@@ -253,7 +253,7 @@ def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
     return handlers.isdisjoint(map(id, layers_of(layer)))
 
 
-def _listed_above_protection(layer: Any) -> Sequence[Any]:
+def _list_decorators_above_protection(layer: Any) -> Sequence[Any]:
     """Return the decorators that one ``method_decorator`` puts around ``idempotent_view``."""
     listed = decorators_in(layer)
     ours = (place for place, each in enumerate(listed) if dotted_path(each).startswith("django_idempotency."))

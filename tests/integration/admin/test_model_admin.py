@@ -17,7 +17,7 @@ from django.utils.decorators import method_decorator
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
-from django_idempotency.checks.views import shared_names
+from django_idempotency.checks.views import check_shared_names
 from django_idempotency.discovery.protections import protections_of
 from django_idempotency.discovery.views import views_in_use
 
@@ -141,7 +141,7 @@ def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint(settings)
     own_page = path("new/", site.admin_view(site.get_model_admin(Group).add_view))
     settings.ROOT_URLCONF = (*urlpatterns, own_page)
     protections = protections_of(views_in_use())
-    assert (len(protections) > 1, list(shared_names(protections))) == (True, [])
+    assert (len(protections) > 1, list(check_shared_names(protections))) == (True, [])
 
 
 @pytest.mark.urls(__name__)

@@ -12,7 +12,7 @@ from django.test import override_settings
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.checks import check_databases, find_health_faults
-from django_idempotency.checks.databases import _cover
+from django_idempotency.checks.databases import _check_partitions
 from django_idempotency.checks.health import HEALTH
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_form
@@ -283,7 +283,7 @@ def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_ref
     until = reach_of(find_missing([], made_at, longest), made_at)
 
     def said(now, *, may_create=False):
-        return list(_cover("default", until - now, may_create, ()))
+        return list(_check_partitions("default", until - now, may_create, ()))
 
     def takes_claims(now):
         monkeypatch.setattr(coverage, "_reaches", {})

@@ -10,7 +10,7 @@ from django.core.management import call_command
 from django.db import connection
 from django.utils import timezone
 
-from django_idempotency.checks.names import vanished_names
+from django_idempotency.checks.names import check_vanished_names
 from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.core.derivation import derive_key
 from django_idempotency.models import IdempotencyKey, OldestInFlight
@@ -124,7 +124,7 @@ def test_the_slots_of_sweepers_count_nowhere(admin_client):
     assert document["faults"] == document["claims"] == document["unfinished"] == []
     assert scrape()["in_flight"] == scrape()["stale"] == 0
     assert "Nothing needs you" in admin_client.get(DASHBOARD).text
-    assert list(vanished_names("default")) == []
+    assert list(check_vanished_names("default")) == []
     history.record_oldest("default")
     assert not OldestInFlight.objects.exists()
 

@@ -18,7 +18,7 @@ from django.urls import reverse
 from django.utils import timezone
 
 from django_idempotency import failpoints
-from django_idempotency.checks.health import health
+from django_idempotency.checks.health import check_health
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.monitoring.gauges import gauges
@@ -201,7 +201,7 @@ def test_a_role_without_rights_on_the_outbox_sweeps_and_is_monitored():
         cursor.execute(f"REVOKE ALL ON idempotency_staged_task FROM {role}; SET LOCAL ROLE {role}")
         assert send_due("default") == {}
         assert gauges(connection).staged_tasks == 0
-        assert not [each for each in health(connection, with_encryption=True) if each.id.endswith("W073")]
+        assert not [each for each in check_health(connection, with_encryption=True) if each.id.endswith("W073")]
         transaction.set_rollback(True)
 
 
