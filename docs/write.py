@@ -228,8 +228,7 @@ def command(name: str) -> str:
     shared = [option for option, count in uses.items() if count > 1]
     parts = [_list(shared)]
     for title, subcommand in subcommands.items():
-        taken = " and ".join(option[0] for option in shared if option in options[title])
-        parts += [f"## {title}", _summary(subcommand.description) + (f" It takes {taken}." if taken else "")]
+        parts += [f"## {title}", _summary(subcommand.description)]
         if own := [option for option in options[title] if option not in shared]:
             parts.append(_list(own))
     return "\n\n".join(parts)
@@ -335,17 +334,10 @@ def space() -> str:
     rows = re.findall(r"^\| (\d+) \| as it is \| (\d+) ", measured, re.MULTILINE)
     sizes = {int(body): int(taken) for body, taken in rows}
 
-    def gigabytes(taken: int, days: int) -> str:
-        return f"{taken * (days + 1) / 1000:.1f} GB"
-
-    table = _table(
-        ("Body of the response", "Bytes a record", "Kept for a day", "Kept for a week"),
-        ((f"{body:,} bytes", f"{taken:,}", gigabytes(taken, 1), gigabytes(taken, 7)) for body, taken in sizes.items()),
-    )
     body, taken = next(each for each in sizes.items() if each[0] >= 1000)
-    product = f"`1,000,000 * (7 + 1) * {taken:,} bytes = {gigabytes(taken, 7)}`"
-    example = f"A million requests a day with responses of {body:,} bytes, kept for a week:\n{product}. Other sizes:"
-    return f"{example}\n\n{table}"
+    gigabytes = taken * (7 + 1) / 1000
+    product = f"`1,000,000 * (7 + 1) * {taken:,} bytes = {gigabytes:.1f} GB`"
+    return f"A million requests a day with responses of {body:,} bytes, kept for a week:\n{product}."
 
 
 def on_screen() -> str:

@@ -166,7 +166,7 @@ def test_the_scope_of_a_visitor_lets_nobody_into_their_session(site, templates):
 
 
 def test_a_view_that_was_renamed_finds_the_records_of_its_former_name(site):
-    former = run_recipe("api-views.md", "class TransferView").ChargeViewSet
+    former = run_recipe("views.md", "class TransferView").ChargeViewSet
     serve(site, former, __module__=former.__module__)
     first = site.send()
     site.urlpatterns.clear()
