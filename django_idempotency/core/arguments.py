@@ -11,7 +11,7 @@ from datetime import date, datetime, timezone
 from decimal import MAX_PREC, Context, Decimal
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature, signature
-from itertools import chain, combinations, islice
+from itertools import combinations, islice
 from string import Formatter
 from typing import Any
 from urllib.parse import quote
@@ -23,13 +23,16 @@ from .values.documents import NotStorable, as_document
 from .values.money import AMOUNTS, MONEY_TYPES, find_money_type
 
 _IMPLICIT = frozenset({"self", "cls"})
+_TYPES_WITH_SPELLINGS = ("decimal", "datetime")
 
 
 def task_of(bound: BoundArguments) -> Any:
     """Return the task of Celery that a method or a bound function gets as its first argument, or None."""
     first = next(iter(bound.arguments.values()), None)
     # The signature of a task has this method too, and is a dictionary.
-    return first if hasattr(first, "apply_async") and not isinstance(first, dict) else None
+    if hasattr(first, "apply_async") and not isinstance(first, dict):
+        return first
+    return None
 
 
 def by_name(bound: BoundArguments) -> dict[str, Any]:
@@ -40,9 +43,11 @@ def by_name(bound: BoundArguments) -> dict[str, Any]:
     :raises TypeError: different calls would look the same.
     """
     named: dict[str, Any] = {}
-    parameters, task = bound.signature.parameters, task_of(bound)
+    parameters = bound.signature.parameters
+    task = task_of(bound)
     for name, value in bound.arguments.items():
-        if (value is task and task is not None) or _is_task_context(type(value)):
+        is_task = task is not None and value is task
+        if is_task or _is_task_context(type(value)):
             continue
         if name in _IMPLICIT:
             raise TypeError(
@@ -52,7 +57,9 @@ def by_name(bound: BoundArguments) -> dict[str, Any]:
         if parameters[name].kind is not Parameter.VAR_KEYWORD:
             named[name] = value
             continue
-        if twice := value.keys() & parameters.keys() - {name}:
+        other_parameters = parameters.keys() - {name}
+        twice = value.keys() & other_parameters
+        if twice:
             raise TypeError(f"@once: two arguments can have the name {', '.join(twice)}.")
         named |= value
     return named
@@ -70,25 +77,38 @@ def build_reader(option: str, given: object, signature: Signature) -> Callable[[
     :param signature: the signature of the function.
     :raises PolicyError: the template does not fit the function.
     """
-    defaults = _defaults_of(signature)
+    defaults = _find_defaults(signature)
+
+    def complete(arguments: Mapping[str, Any]) -> Any:
+        return _map_leaves({**defaults, **arguments}, _plain_if_json)
+
     if callable(given):
-        return lambda arguments: given(**_map_leaves({**defaults, **arguments}, _plain_if_json))
+        return lambda arguments: given(**complete(arguments))
     if not isinstance(given, str):
         raise PolicyError(f"{option} must be a template such as 'invoice-{{order}}', or a callable, not {given!r}.")
     _validate_template(option, given, signature)
-    return lambda arguments: _Template(defaults, arguments).vformat(
-        given, (), _map_leaves({**defaults, **arguments}, _plain_if_json)
-    )
+
+    def fill_template(arguments: Mapping[str, Any]) -> str:
+        formatter = _Template(defaults, arguments)
+        return formatter.vformat(given, (), complete(arguments))
+
+    return fill_template
 
 
-def _defaults_of(signature: Signature) -> dict[str, Any]:
+def _find_defaults(signature: Signature) -> dict[str, Any]:
     return {name: each.default for name, each in signature.parameters.items() if each.default is not each.empty}
 
 
 def _map_leaves(value: Any, change: Callable[[Any], Any]) -> Any:
+    """Return a copy of nested dictionaries and lists, with sorted keys and ``change`` applied to each other value."""
     if isinstance(value, dict):
-        return {_plain_if_json(name): _map_leaves(value[name], change) for name in sorted(value, key=_sort_name)}
-    return [_map_leaves(each, change) for each in value] if isinstance(value, list | tuple) else change(value)
+        members = {}
+        for name in sorted(value, key=_sort_name):
+            members[_plain_if_json(name)] = _map_leaves(value[name], change)
+        return members
+    if isinstance(value, list | tuple):
+        return [_map_leaves(each, change) for each in value]
+    return change(value)
 
 
 def _sort_name(name: object) -> str:
@@ -121,13 +141,17 @@ def as_key(identifier: object) -> str:
 def as_compared(arguments: Mapping[str, Any], *, unified: bool = True, ignored: Collection[str] = ()) -> bytes:
     """Return the JSON by which calls are compared. A form has 1.5 and local time where a row has 1.50 and UTC.
 
+    :param unified: write equal decimals, and equal times, in the same way.
     :param ignored: the names of types to treat as if they were not registered.
     :raises NotStorable: an argument has no conversion.
     """
     encoded = encode_arguments(arguments, ignored)
-    if ambiguous := [each for each in encoded.types if unified and each[1] in ("decimal", "datetime")]:
-        values = _map_leaves(decode(Encoded(encoded.document, ambiguous)), _unify)
-        encoded = encode_arguments(values)
+    if unified:
+        ambiguous = [entry for entry in encoded.types if entry[1] in _TYPES_WITH_SPELLINGS]
+        if ambiguous:
+            # Only these values are decoded. All others stay JSON.
+            values = decode(Encoded(encoded.document, ambiguous))
+            encoded = encode_arguments(_map_leaves(values, _unify))
     return json.dumps(encoded.document).encode()
 
 
@@ -142,7 +166,9 @@ def _unify(value: object) -> object:
 
 def _spell(value: Decimal | date) -> str:
     """Return one text for equal values, or each of their spellings would be a key of its own."""
-    return format(_unify(value), "f" if isinstance(value, Decimal) else "")
+    if isinstance(value, Decimal):
+        return format(_unify(value), "f")  # 100, not 1E+2
+    return format(_unify(value))
 
 
 _MOST_SPELLINGS = 1024  # all of them for ten defaults
@@ -154,15 +180,23 @@ def find_spellings(arguments: Mapping[str, Any], signature: Signature) -> Iterat
     Records have the arguments as they were passed, so that a function can get a new parameter with a default.
     """
     defaults = {}
-    for name, default in _defaults_of(signature).items():
+    for name, default in _find_defaults(signature).items():
         with suppress(NotStorable):  # a marker for "not given"
-            if as_compared({name: arguments.get(name, default)}) == as_compared({name: default}):
+            passed = arguments.get(name, default)
+            if as_compared({name: passed}) == as_compared({name: default}):
                 defaults[name] = default
     others = {name: value for name, value in arguments.items() if name not in defaults}
-    # Most callers spell out few of them, or nearly all.
-    sizes = sorted(range(len(defaults) + 1), key=lambda size: min(size, len(defaults) - size))
-    for spelled in islice(chain.from_iterable(combinations(defaults.items(), size) for size in sizes), _MOST_SPELLINGS):
-        yield others | dict(spelled)
+    for spelled in islice(_find_subsets(defaults), _MOST_SPELLINGS):
+        yield others | spelled
+
+
+def _find_subsets(defaults: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the smallest and largest subsets first, because most callers spell out few defaults, or nearly all."""
+    count = len(defaults)
+    sizes = sorted(range(count + 1), key=lambda size: min(size, count - size))
+    for size in sizes:
+        for subset in combinations(defaults.items(), size):
+            yield dict(subset)
 
 
 def find_equivalents(arguments: Mapping[str, Any], signature: Signature) -> Iterator[bytes]:
@@ -181,21 +215,33 @@ def _find_later_types(arguments: Mapping[str, Any]) -> Iterator[frozenset[str]]:
     candidates: list[frozenset[str]] = [frozenset()]
     for ignored in candidates:  # The list grows: without its functions, a class may show fields of further types.
         try:
-            names = {name for _, name, *_ in encode_arguments(arguments, ignored).types if "." in name}
+            names = _find_type_names(arguments, ignored)
         except NotStorable:
             continue
         yield ignored
-        candidates.extend(ignored | {name} for name in sorted(names) if ignored | {name} not in candidates)
+        for name in sorted(names):
+            is_of_project = "." in name
+            candidate = ignored | {name}
+            if is_of_project and candidate not in candidates:
+                candidates.append(candidate)
+
+
+def _find_type_names(arguments: Mapping[str, Any], ignored: Collection[str] = ()) -> set[str]:
+    encoded = encode_arguments(arguments, ignored)
+    return {name for _, name, *_ in encoded.types}
 
 
 def _validate_template(option: str, template: str, signature: Signature) -> None:
-    names = _names_of(signature)
+    names = _list_parameters(signature)
     try:
         fields = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
     except ValueError as error:
         raise PolicyError(f"{option}={template!r} is not a template: {error}.") from error
     if not fields:
-        instead = f"{option}='{template}-{{{names[0]}}}'" if names else f"a callable as {option}"
+        instead = f"a callable as {option}"
+        if names:
+            placeholder = "{" + names[0] + "}"
+            instead = f"{option}='{template}-{placeholder}'"
         raise PolicyError(f"{option}={template!r} names no parameter, so all calls would share it. Write {instead}.")
     for field in fields:
         name = re.split(r"[.\[]", field)[0]
@@ -204,15 +250,18 @@ def _validate_template(option: str, template: str, signature: Signature) -> None
 
 def require_parameter(name: str, signature: Signature, where: str, advice: str) -> None:
     """:raises PolicyError: no call of the function can have an argument of this name."""
-    names = _names_of(signature)
-    others = next((each.name for each in signature.parameters.values() if each.kind is Parameter.VAR_KEYWORD), None)
-    if name == others:
+    names = _list_parameters(signature)
+    kwargs_name = None
+    for parameter in signature.parameters.values():
+        if parameter.kind is Parameter.VAR_KEYWORD:
+            kwargs_name = parameter.name
+    if name == kwargs_name:
         raise PolicyError(f"{where}: each argument in **{name} counts under its own name. Use those names.")
-    if name not in names and others is None:
+    if name not in names and kwargs_name is None:
         raise PolicyError(f"{where}: {name!r} is not an argument that says what to do. {advice}: {', '.join(names)}.")
 
 
-def _names_of(signature: Signature) -> list[str]:
+def _list_parameters(signature: Signature) -> list[str]:
     return [name for name in signature.parameters if name not in _IMPLICIT]
 
 
@@ -225,25 +274,28 @@ class _Template(Formatter):
         if format_spec or not isinstance(value, Decimal | datetime):
             return format(value, format_spec)
         # Records of format 2 have the text of a default in their keys.
-        return next((str(each) for each in self._defaults if each == value), _spell(value))
+        for default in self._defaults:
+            if default == value:
+                return str(default)
+        return _spell(value)
 
     def get_field(self, field_name: str, args: Any, kwargs: Any) -> Any:
-        found = super().get_field(field_name, args, kwargs)
-        if found[0] is None or found[0] == "":
+        value, argument_name = super().get_field(field_name, args, kwargs)
+        if value is None or value == "":
             raise ValueError("An argument that is part of the key is empty, so different intents would share the key.")
         # Calls that format 3 could compare, such as by the project's own functions, must keep their keys.
-        if find_money_type(type(found[0])) in AMOUNTS and _needs_money_types(self._arguments):
+        if find_money_type(type(value)) in AMOUNTS and _needs_money_types(self._arguments):
             raise ValueError(
                 f"The text of {{{field_name}}} depends on the language, so a retry could have another key. Write "
                 f"{{{field_name}.amount}}-{{{field_name}.currency}}."
             )
-        show = repr if isinstance(found[0], list | dict) else str
-        _map_leaves(found[0], partial(_refuse_address, field_name, show))
-        return found
+        show = repr if isinstance(value, list | dict) else str
+        _map_leaves(value, partial(_refuse_address, field_name, show))
+        return value, argument_name
 
 
 def _needs_money_types(arguments: Mapping[str, Any]) -> bool:
-    used = {name for _, name, *_ in encode_arguments(arguments).types}
+    used = _find_type_names(arguments)
     return any(known.name in used for known in MONEY_TYPES.values())
 
 

@@ -19,10 +19,15 @@ def contextmanager(function: Callable[_P, Iterator[_T]]) -> Callable[_P, context
     exception handler of the project would get another error than its view has raised.
     """
     make = contextlib.contextmanager(function)  # noqa: TID251
-    return wraps(function)(lambda *args, **kwargs: _Passing(make(*args, **kwargs)))
+
+    @wraps(function)
+    def make_context(*args: _P.args, **kwargs: _P.kwargs) -> _ErrorPreservingContext:
+        return _ErrorPreservingContext(make(*args, **kwargs))
+
+    return make_context
 
 
-class _Passing:
+class _ErrorPreservingContext:
     def __init__(self, inner: contextlib.AbstractContextManager[Any]) -> None:
         self._inner = inner
 
@@ -36,6 +41,6 @@ class _Passing:
             return self._inner.__exit__(kind, error, traceback)
         except Exception as refusal:
             may_be_frozen = error is not None and type(error).__setattr__ is not BaseException.__setattr__
-            if not may_be_frozen or refusal.__context__ is not error:
-                raise
-            return False
+            if may_be_frozen and refusal.__context__ is error:
+                return False  # Python raises the original error.
+            raise

@@ -23,17 +23,25 @@ def parse_first_sent(raw: str) -> float:
     :raises MalformedFirstSent: it has another form, or there is no such time.
     """
     value = raw.strip(" \t")
-    if match := _EPOCH.fullmatch(value):
+    match = _EPOCH.fullmatch(value)
+    if match:
         return float(match[1])
-    if match := _RFC3339.fullmatch(value):
-        day, minute, second, fraction, zone = match.groups()
-        second = "59" if second == "60" else second  # RFC 3339 allows leap seconds, and Python does not.
-        zone = "+00:00" if zone in "Zz" else zone
-        try:
-            return datetime.fromisoformat(f"{day}T{minute}:{second}{zone}").timestamp() + float(fraction or 0)
-        except ValueError:
-            raise MalformedFirstSent("there is no such time") from None
-    raise MalformedFirstSent("it must be a Date of RFC 9651 (@1659578233) or a time of RFC 3339 (2022-08-04T01:57:13Z)")
+    match = _RFC3339.fullmatch(value)
+    if not match:
+        raise MalformedFirstSent(
+            "it must be a Date of RFC 9651 (@1659578233) or a time of RFC 3339 (2022-08-04T01:57:13Z)"
+        )
+
+    day, hour_and_minute, second, fraction, zone = match.groups()
+    if second == "60":  # RFC 3339 allows leap seconds, and Python does not.
+        second = "59"
+    if zone in ("Z", "z"):
+        zone = "+00:00"
+    try:
+        sent_at = datetime.fromisoformat(f"{day}T{hour_and_minute}:{second}{zone}")
+    except ValueError:
+        raise MalformedFirstSent("there is no such time") from None
+    return sent_at.timestamp() + float(fraction or 0)
 
 
 def time_of_uuid7(key: str) -> float | None:
@@ -42,7 +50,10 @@ def time_of_uuid7(key: str) -> float | None:
         uuid = UUID(key)
     except ValueError:
         return None
-    return (uuid.int >> 80) / 1000 if uuid.version == 7 else None
+    if uuid.version != 7:
+        return None
+    milliseconds = uuid.int >> 80  # the first 48 of 128 bits
+    return milliseconds / 1000
 
 
 def age_of(first_sent: float, now: float) -> float:

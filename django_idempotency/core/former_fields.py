@@ -19,15 +19,19 @@ def former_field(name: str) -> Callable[[Class], Class]:
         return FIELDS[name]
 
     def decorate(cls: Any) -> Any:
-        init, names = cls.__init__, [*(each.name for each in fields(cls)), name]
+        init = cls.__init__
+        names = [each.name for each in fields(cls)]
+        names.append(name)
 
         @wraps(init)
-        def translating(self: Any, *args: Any, **kwargs: Any) -> None:
+        def translate_and_init(self: Any, *args: Any, **kwargs: Any) -> None:
             if name in kwargs or len(args) == len(names):
-                args, kwargs = (), load().translate(**dict(zip(names, args, strict=False)), **kwargs)
+                positional = dict(zip(names, args, strict=False))
+                kwargs = load().translate(**positional, **kwargs)
+                args = ()
             init(self, *args, **kwargs)
 
-        cls.__init__ = translating
+        cls.__init__ = translate_and_init
         setattr(cls, name, property(lambda self: load().read(self)))
         return cls
 

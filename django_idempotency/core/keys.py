@@ -42,16 +42,16 @@ def parse_key(raw: str) -> str:
     :raises MalformedKey: it is neither.
     """
     if len(raw) > MAX_FIELD_LENGTH:
-        raise _malformed("it is too long")
+        raise _build_error("it is too long")
     # White space around the value is not part of it (RFC 9110, section 5.5). Servers strip it, test clients do not.
     value = raw.strip(" \t")
     if BARE_KEY.fullmatch(value):
-        return _checked(value)
+        return _check_length(value)
     if not value.strip():
-        raise _malformed("it is empty")
+        raise _build_error("it is empty")
     if not _PRINTABLE_ASCII.fullmatch(value):
-        raise _malformed("it has a character outside printable ASCII")
-    return _checked(_string_item(value))
+        raise _build_error("it has a character outside printable ASCII")
+    return _check_length(_parse_quoted(value))
 
 
 def check_key(value: object) -> str:
@@ -60,11 +60,11 @@ def check_key(value: object) -> str:
     :raises MalformedKey: it is none.
     """
     if isinstance(value, bool) or not isinstance(value, str | int | uuid.UUID):
-        raise _malformed("it is neither a text nor a whole number")
+        raise _build_error("it is neither a text nor a whole number")
     text = str(value)
     if not _PRINTABLE_ASCII.fullmatch(text):
-        raise _malformed("it has a character outside printable ASCII")
-    return _checked(text)
+        raise _build_error("it has a character outside printable ASCII")
+    return _check_length(text)
 
 
 def check_sent_key(value: object) -> str:
@@ -82,7 +82,7 @@ def refuse_placeholder(key: str) -> str:
     return key
 
 
-def _string_item(value: str) -> str:
+def _parse_quoted(value: str) -> str:
     try:
         parsed = http_sf.parse(value.encode("ascii"), tltype="item")
     except http_sf.StructuredFieldError:
@@ -92,20 +92,20 @@ def _string_item(value: str) -> str:
     # Servers join repeated headers with a comma (RFC 9110, section 5.3), and it is unknown which key is meant. Inside
     # quotes, a comma is allowed, and the value was parsed above.
     if "," in value:
-        raise _malformed("it was sent more than once, or has a comma outside double quotes")
-    raise _malformed("it is neither a String in double quotes (RFC 9651) nor a plain key without quotes")
+        raise _build_error("it was sent more than once, or has a comma outside double quotes")
+    raise _build_error("it is neither a String in double quotes (RFC 9651) nor a plain key without quotes")
 
 
-def _checked(key: str) -> str:
+def _check_length(key: str) -> str:
     if len(key) > MAX_KEY_LENGTH:
-        raise _malformed("it is too long")
+        raise _build_error("it is too long")
     # A key of spaces is valid syntax, but usually comes from a template with an empty variable.
     if not key.strip():
-        raise _malformed("it is empty")
+        raise _build_error("it is empty")
     return key
 
 
-def _malformed(what: str) -> MalformedKey:
+def _build_error(what: str) -> MalformedKey:
     return MalformedKey(f"{what}; {_RULE}")
 
 
@@ -120,9 +120,9 @@ def record_id(scope: str, key: str) -> uuid.UUID:
 def uuid8(digest: bytes) -> uuid.UUID:
     """Return the first 16 bytes of a hash in the form of a UUID of version 8 (RFC 9562, section 5.8)."""
     octets = bytearray(digest[:16])
-    octets[6] = octets[6] & 0x0F | 0x80
+    octets[6] = octets[6] & 0x0F | 0x80  # the version
     # The lowest bit is set because the type "uuid" of MariaDB refuses 0x80 here.
-    octets[8] = octets[8] & 0x3F | 0x81
+    octets[8] = octets[8] & 0x3F | 0x81  # the variant
     return uuid.UUID(bytes=bytes(octets))
 
 

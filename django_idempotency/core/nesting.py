@@ -15,20 +15,30 @@ _OTHER_BYTES = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 
 def is_too_deep(chunks: Iterable[bytes]) -> bool:
     """Return whether JSON in UTF-8 has more than :data:`MAX_DEPTH` levels."""
-    depth, is_in_string, open_escape = 0, False, b""
+    depth = 0
+    is_in_string = False
+    open_escape = b""  # a backslash at the end of the previous chunk
     for chunk in chunks:
         unescaped = open_escape + chunk
         if b"\\" in unescaped:
             unescaped = unescaped.replace(b"\\\\", b"").replace(b'\\"', b"")
         open_escape = b"\\" if unescaped.endswith(b"\\") else b""
+
+        brackets_and_quotes = unescaped.translate(_AS_SQUARE_BRACKETS, _OTHER_BYTES)
         # Most strings have no bracket. Two quotes less change nothing about what is inside a string.
-        parts = unescaped.translate(_AS_SQUARE_BRACKETS, _OTHER_BYTES).replace(b'""', b"").split(b'"')
-        brackets = b"".join(parts[is_in_string::2])  # Every other part is the inside of a string.
+        parts = brackets_and_quotes.replace(b'""', b"").split(b'"')
+        # Every other part is the inside of a string.
+        first_outside = 1 if is_in_string else 0
+        brackets = b"".join(parts[first_outside::2])
+
         # Going up one level and down again reaches no new depth. This leaves little of a long list of objects.
         brackets = brackets.replace(b"][", b"")
-        depths = list(accumulate(map(_STEPS.__getitem__, brackets), initial=depth))
+        steps = map(_STEPS.__getitem__, brackets)
+        depths = list(accumulate(steps, initial=depth))
         if max(depths) > MAX_DEPTH:
             return True
         depth = depths[-1]
-        is_in_string ^= len(parts) % 2 == 0
+        quotes = len(parts) - 1
+        if quotes % 2 == 1:
+            is_in_string = not is_in_string
     return False

@@ -33,8 +33,11 @@ def decide_next_step(definition: Definition, call: Step, *, now: float, is_retry
     :param is_pending: the resolver cannot tell yet, or has failed.
     """
     options = definition.options_of(call)
-    may_send, may_reverse = may_send_again(options, call, now=now), _may_reverse(definition, call)
-    if is_retry and may_send and (not may_reverse or call.sends - call.not_executed < _SENDS_BEFORE_VOID):
+    may_send = may_send_again(options, call, now=now)
+    may_reverse = _may_reverse(definition, call)
+    unanswered_sends = call.sends - call.not_executed
+    is_reversal_due = may_reverse and unanswered_sends >= _SENDS_BEFORE_VOID
+    if is_retry and may_send and not is_reversal_due:
         return NextStep.SEND
     if is_pending:
         return NextStep.REVIEW if overdue(options, call, now=now) else NextStep.WAIT
@@ -67,11 +70,14 @@ def wait_for_sweeper(definition: Definition, record: Record) -> float:
     Each retry begins a new lease, so the claim would never become stale. But only a sweeper gets past a view that
     refuses each retry before the operation, and only a sweeper asks a person to review one that fails each time.
     """
-    retries = record.attempts - record.sweeps - (record.progress.not_executed if record.progress else 0)
+    retries = record.attempts - record.sweeps
+    if record.progress:
+        retries -= record.progress.not_executed
     if retries <= _RETRIES_BEFORE_SWEEP:
         return 0.0
     # The gap grows until a sweeper has used it, however seldom that one runs.
-    return definition.time_for_sweeper.total_seconds() * max(1, retries - _RETRIES_BEFORE_SWEEP - record.sweeps)
+    unused_gaps = retries - _RETRIES_BEFORE_SWEEP - record.sweeps
+    return definition.time_for_sweeper.total_seconds() * max(1, unused_gaps)
 
 
 def may_send_again(options: CallOptions, call: Step, *, now: float) -> bool:
@@ -79,7 +85,9 @@ def may_send_again(options: CallOptions, call: Step, *, now: float) -> bool:
 
     :param now: the time by the same clock as ``call.started_at``.
     """
-    return call.was_never_executed or (options.takes_keys and not overdue(options, call, now=now))
+    if call.was_never_executed:
+        return True
+    return options.takes_keys and not overdue(options, call, now=now)
 
 
 def overdue(options: CallOptions, call: Step, *, now: float) -> bool:
@@ -89,7 +97,9 @@ def overdue(options: CallOptions, call: Step, *, now: float) -> bool:
 
 def time_until_overdue(options: CallOptions, call: Step, *, now: float) -> float:
     """Return the seconds until the call is overdue, or a negative number if it has been so for a while."""
-    return inf if call.was_never_executed else options.last_resend.total_seconds() - _age(call, now)
+    if call.was_never_executed:
+        return inf
+    return options.last_resend.total_seconds() - _measure_age(call, now)
 
 
 def time_until_given_up(options: CallOptions, call: Step, *, now: float) -> float:
@@ -97,16 +107,22 @@ def time_until_given_up(options: CallOptions, call: Step, *, now: float) -> floa
 
     A call that may have been executed never does. Neither does one of a void, where a refusal means "too late".
     """
-    may_give_up = call.was_never_executed and not call.compensating
-    return options.give_up_after.total_seconds() - _age(call, now) if may_give_up else inf
+    if call.compensating or not call.was_never_executed:
+        return inf
+    return options.give_up_after.total_seconds() - _measure_age(call, now)
 
 
 def find_backoff(options: CallOptions, call: Step, *, now: float, at_least: float) -> float:
     """Return the seconds until the next attempt at a call that was never executed."""
-    doubled = min(2.0 ** min(call.sends - 1, 10), _LONGEST_BACKOFF)
-    return max(1.0, min(max(doubled, at_least), time_until_given_up(options, call, now=now)))
+    doublings = min(call.sends - 1, 10)  # Without a limit, the power would overflow.
+    backoff = min(2.0**doublings, _LONGEST_BACKOFF)
+    backoff = max(backoff, at_least)
+    backoff = min(backoff, time_until_given_up(options, call, now=now))
+    return max(1.0, backoff)
 
 
-def _age(call: Step, now: float) -> float:
+def _measure_age(call: Step, now: float) -> float:
+    if call.started_at is None:
+        return inf
     # A call from the future was sent while the clock was wrong, and nobody knows its age.
-    return inf if call.started_at is None else abs(now - call.started_at)
+    return abs(now - call.started_at)

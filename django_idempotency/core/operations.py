@@ -116,7 +116,9 @@ class Definition:
     def resolver_of(self, call: Step) -> Resolver | None:
         resolver = self.options_of(call).resolver
         # The operation's own resolver may look for the payment, and would take that for the answer to its refund.
-        return None if call.compensating and resolver is self.systems[None].resolver else resolver
+        if call.compensating and resolver is self.systems[None].resolver:
+            return None
+        return resolver
 
     def needs_person(self, options: CallOptions) -> bool:
         """Return whether only a person can find out what became of such a call without an answer."""

@@ -69,7 +69,9 @@ class OutcomeRules:
     @property
     def released_successes(self) -> list[int]:
         """The 2xx that release the key, although the client gets a success. Empty if ``decide`` may override them."""
-        return [] if self.decide else [each for each in range(200, 300) if self.decision(each) is Decision.RELEASE]
+        if self.decide:
+            return []
+        return [status for status in range(200, 300) if self.decision(status) is Decision.RELEASE]
 
     def decision(self, status: int, exception: BaseException | None = None, judged_as: int | None = None) -> Decision:
         """Decide on a response by its status, and by the exception that it was made from, if any.
@@ -80,13 +82,20 @@ class OutcomeRules:
             decided = self.decide(status, exception)
             if decided is not None:
                 return Decision(decided)
-        for cls in type(exception).__mro__ if exception is not None else ():
-            if cls in self.by_exception:
-                return self.by_exception[cls]
-        declared = None if exception is None else declared_status(exception)
-        judged = judged_as or declared or status
-        # The status of an exception's response was chosen by the exception handler, and not by the view.
-        for each in (status if exception is None else declared or judged, judged):
+
+        if exception is None:
+            judged = judged_as or status
+            status_of_view = status
+        else:
+            for cls in type(exception).__mro__:
+                if cls in self.by_exception:
+                    return self.by_exception[cls]
+            declared = declared_status(exception)
+            judged = judged_as or declared or status
+            # The status of an exception's response was chosen by the exception handler, and not by the view.
+            status_of_view = declared or judged
+
+        for each in (status_of_view, judged):
             if each in self.by_status:
                 return self.by_status[each]
         if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:

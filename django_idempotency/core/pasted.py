@@ -13,11 +13,17 @@ from .keys import parse_key
 
 _QUOTES = "\"'`<>\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb\u2039\u203a"
 
+_BY_CATEGORY = {
+    "Cf": "",  # invisible formatting
+    "Cs": "",  # surrogates
+    "Cc": " ",  # control characters
+    "Pd": "-",  # dashes
+}
+
 
 def tidy(text: str) -> str:
     """Undo what editors do to a text: invisible characters, odd spaces and dashes, and quotes around it."""
-    replacements = {"Cf": "", "Cs": "", "Cc": " ", "Pd": "-"}
-    plain = "".join(replacements.get(unicodedata.category(char), char) for char in text)
+    plain = "".join(_BY_CATEGORY.get(unicodedata.category(char), char) for char in text)
     return " ".join(plain.split()).strip(f"{_QUOTES} ")
 
 
@@ -31,12 +37,17 @@ def read_reference(text: str, header: str) -> list[str]:
     label = rf"^({re.escape(header)}|Idempotency[-_ ]Key|instance|reference)[{_QUOTES} ]*[:=]"
     value = re.sub(label, "", tidy(text), flags=re.IGNORECASE)
     bare = tidy(value.rstrip(".,;"))
-    cases = (bare.lower(), bare.upper()) if as_id(bare) else ()
-    spellings = []
-    for spelling in (text, text.strip(), tidy(text), value.strip(), tidy(value), bare, *cases):
+    spellings = [text, text.strip(), tidy(text), value.strip(), tidy(value), bare]
+    if as_id(bare):
+        spellings += [bare.lower(), bare.upper()]
+
+    keys = []
+    for spelling in spellings:
         with suppress(MalformedKey):
-            spellings.append(parse_typed_key(spelling))
-    return list(dict.fromkeys(spellings))
+            key = parse_typed_key(spelling)
+            if key not in keys:
+                keys.append(key)
+    return keys
 
 
 def parse_typed_key(text: str) -> str:

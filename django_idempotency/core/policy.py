@@ -140,7 +140,9 @@ class IdempotencyPolicy:
 
         :raises PolicyError: the retention exceeds ``max_retention``. Partitions are not made further ahead.
         """
-        values: dict[str, Any] = {each.name: None for each in fields(self)} | defaults | self.set_fields()
+        values: dict[str, Any] = {each.name: None for each in fields(self)}
+        values.update(defaults)
+        values.update(self.set_fields())
         if values["retention"] > max_retention:
             raise PolicyError(
                 f"retention={values['retention']} exceeds MAX_RETENTION={max_retention}. "
@@ -148,7 +150,8 @@ class IdempotencyPolicy:
             )
         if self.lease is not None:
             values["silence"] = None
-        return ResolvedPolicy(**values | {"fingerprint": _keep_headers(defaults["fingerprint"], values["fingerprint"])})
+        values["fingerprint"] = _keep_headers(defaults["fingerprint"], values["fingerprint"])
+        return ResolvedPolicy(**values)
 
 
 def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> IdempotencyPolicy:
@@ -158,12 +161,12 @@ def build_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> Id
     """
     known = IdempotencyPolicy.__dataclass_fields__
     for name in fields:
-        if name not in known and name != "operation":
+        if name not in known and name != "operation":  # a former field
             nearest = get_close_matches(name, known, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(known)}."
             raise PolicyError(f"IdempotencyPolicy has no field {name!r}. {hint}")
     if "verify" in fields:
-        _verifier("verify", fields["verify"])  # None would silently let everybody in.
+        _validate_verifier("verify", fields["verify"])  # None would silently let everybody in.
     built = replace(policy or IdempotencyPolicy(), **fields)
     if policy and policy.fingerprint and built.fingerprint:
         return replace(built, fingerprint=_keep_headers(policy.fingerprint, built.fingerprint))
@@ -224,16 +227,17 @@ class ResolvedPolicy:
     def pack(self, response: RecordedResponse) -> RecordedResponse:
         """Return the response as it is stored. It has no body if that is too large, or if the web server fetches it."""
         # The address of such a file can have a signature, and no retry needs it.
-        others = [pair for pair in response.headers if pair[0].lower() not in SENDFILE]
-        if response.body is None or len(response.body) > self.max_response_bytes or len(others) < len(response.headers):
-            return replace(response, headers=tuple(others), body=None)
+        headers = [(name, value) for name, value in response.headers if name.lower() not in SENDFILE]
+        is_sendfile = len(headers) < len(response.headers)
+        if is_sendfile or response.body is None or len(response.body) > self.max_response_bytes:
+            return replace(response, headers=tuple(headers), body=None)
         if self.body_codec is None:
             return response
-        packed = _bytes(self.body_codec.pack(response.body), "pack")
+        packed = _require_bytes(self.body_codec.pack(response.body), "pack")
         # A codec that changes nothing yet can be deployed first, beside workers that have none.
-        return (
-            response if packed == response.body else replace(response, headers=(*response.headers, PACKED), body=packed)
-        )
+        if packed == response.body:
+            return response
+        return replace(response, headers=(*response.headers, PACKED), body=packed)
 
     def unpack(self, stored: RecordedResponse) -> RecordedResponse:
         """Return the response that :meth:`pack` has got. It has no body if that cannot be unpacked any more."""
@@ -244,16 +248,16 @@ class ResolvedPolicy:
             logger.error("A recorded body is packed, and the policy has no body_codec to unpack it.")
             return replace(stored, body=None)
         try:
-            return replace(stored, body=_bytes(self.body_codec.unpack(stored.body), "unpack"))
+            return replace(stored, body=_require_bytes(self.body_codec.unpack(stored.body), "unpack"))
         except Exception as error:  # The codec may have lost its keys.
             logger.exception("A recorded body could not be unpacked.", exc_info=without_arguments(error))
             return replace(stored, body=None)
 
 
-def _bytes(body: object, of: str) -> bytes:
+def _require_bytes(body: object, function: str) -> bytes:
     """:raises TypeError: the codec returned something else, such as text, whose encoding the database would choose."""
     if not isinstance(body, bytes | bytearray | memoryview):
-        raise TypeError(f"BodyCodec.{of} must return bytes, not {type(body).__name__}.")
+        raise TypeError(f"BodyCodec.{function} must return bytes, not {type(body).__name__}.")
     return bytes(body)
 
 
@@ -263,18 +267,20 @@ def boolean(name: str, value: object) -> bool:
     return value
 
 
-def _http_methods(name: str, value: object) -> frozenset[str]:
+def _validate_http_methods(name: str, value: object) -> frozenset[str]:
     if isinstance(value, str) or not isinstance(value, Iterable):
         raise PolicyError(f"{name} must be a collection of HTTP methods, such as ('POST', 'PATCH'), not {value!r}.")
     methods = frozenset(str(method).upper() for method in value)
-    if safe := methods & SAFE_METHODS:
+    safe = methods & SAFE_METHODS
+    if safe:
         raise PolicyError(f"{name}: a key has no effect on {', '.join(sorted(safe))}, which are safe to repeat.")
-    if unknown := methods - UNSAFE_METHODS:
+    unknown = methods - UNSAFE_METHODS
+    if unknown:
         raise PolicyError(f"{name}: unknown HTTP method {', '.join(sorted(unknown))}.")
     return methods
 
 
-def _mode(name: str, value: object) -> IdempotencyMode:
+def _validate_mode(name: str, value: object) -> IdempotencyMode:
     try:
         return IdempotencyMode(value)
     except ValueError:
@@ -282,7 +288,7 @@ def _mode(name: str, value: object) -> IdempotencyMode:
         raise PolicyError(f"{name} must be one of IdempotencyMode.{{{known}}}, not {value!r}.") from None
 
 
-def _instance(cls: type) -> Callable[[str, object], Any]:
+def _build_class_validator(cls: type) -> Callable[[str, object], Any]:
     def validate(name: str, value: object) -> object:
         if not isinstance(value, cls):
             raise PolicyError(f"{name} must be a {cls.__name__}, not {value!r}.")
@@ -291,22 +297,22 @@ def _instance(cls: type) -> Callable[[str, object], Any]:
     return validate
 
 
-def _key(name: str, value: object) -> object:
+def _validate_key(name: str, value: object) -> object:
     if isinstance(value, str):
         raise PolicyError(
             f"{name} must be a callable that returns the key of a request, not {value!r}. django_idempotency.keys has "
             f"from_header({value!r}) and from_body({value!r})."
         )
-    return _callable(name, value)
+    return _validate_callable(name, value)
 
 
-def _callable(name: str, value: object) -> object:
+def _validate_callable(name: str, value: object) -> object:
     if not callable(value):
         raise PolicyError(f"{name} must be a callable, not {value!r}.")
     return value
 
 
-def _verifier(name: str, value: object) -> object:
+def _validate_verifier(name: str, value: object) -> object:
     if isinstance(value, type):
         raise PolicyError(f"{name} must be a callable that takes a request, not a class. Pass {value.__name__}(...).")
     if not callable(value):
@@ -315,8 +321,9 @@ def _verifier(name: str, value: object) -> object:
     return value
 
 
-def _alias(name: str, value: object) -> object:
-    if not (callable(value) or (isinstance(value, str) and value)):
+def _validate_alias(name: str, value: object) -> object:
+    is_alias = isinstance(value, str) and value != ""
+    if not is_alias and not callable(value):
         raise PolicyError(f"{name} must be a database alias or a callable from scope to alias, not {value!r}.")
     return value
 
@@ -334,13 +341,13 @@ def duration(minimum: timedelta) -> Callable[[str, object], timedelta]:
     return validate
 
 
-def _size(name: str, value: object) -> int:
+def _validate_size(name: str, value: object) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or value < 0:
         raise PolicyError(f"{name} must be a number of bytes, 0 or more, not {value!r}.")
     return value
 
 
-def _headers(name: str, value: object) -> tuple[str, ...]:
+def _validate_headers(name: str, value: object) -> tuple[str, ...]:
     if isinstance(value, str) or not isinstance(value, Iterable):
         raise PolicyError(f"{name} must be a collection of header names, not {value!r}.")
     return tuple(str(header).lower() for header in value)
@@ -361,24 +368,24 @@ _SHORTEST_LEASE = timedelta(seconds=1)
 
 FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "required": boolean,
-    "methods": _http_methods,
-    "mode": _mode,
-    "key": _key,
-    "scope": _callable,
-    "fingerprint": _instance(FingerprintRules),
+    "methods": _validate_http_methods,
+    "mode": _validate_mode,
+    "key": _validate_key,
+    "scope": _validate_callable,
+    "fingerprint": _build_class_validator(FingerprintRules),
     "lease": duration(_SHORTEST_LEASE),
     "max_wait": duration(_SHORTEST_WAIT),
     "retention": duration(timedelta(seconds=1)),
-    "outcomes": _instance(OutcomeRules),
-    "max_response_bytes": _size,
-    "replay_headers": _headers,
-    "using": _alias,
+    "outcomes": _build_class_validator(OutcomeRules),
+    "max_response_bytes": _validate_size,
+    "replay_headers": _validate_headers,
+    "using": _validate_alias,
     "endpoint": text,
-    "body_codec": _instance(BodyCodec),
+    "body_codec": _build_class_validator(BodyCodec),
     "refuse_late": boolean,
     "trust_uuid7": boolean,
     "compact": boolean,
-    "verify": _verifier,
+    "verify": _validate_verifier,
     "allow_anonymous": boolean,
     "warn_of_secrets": boolean,
 }

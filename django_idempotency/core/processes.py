@@ -17,6 +17,9 @@ def per_process(make: Callable[[], _T]) -> Callable[[], _T]:
 
     def get() -> _T:
         process = os.getpid()
-        return made[process] if process in made else made.setdefault(process, make())
+        if process in made:
+            return made[process]
+        # If two threads get here at once, both return the object that was stored first.
+        return made.setdefault(process, make())
 
     return get

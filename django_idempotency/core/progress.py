@@ -53,7 +53,7 @@ class Step:
     @property
     def was_never_executed(self) -> bool:
         """Whether this call has no answer yet, and each attempt is known to have had no effect."""
-        return not self.done and 0 < self.sends == self.not_executed
+        return not self.done and self.sends > 0 and self.sends == self.not_executed
 
     @property
     def has_earlier_doubt(self) -> bool:
@@ -86,22 +86,33 @@ class Progress:
     @property
     def recovery_point(self) -> str | None:
         """The last finished step."""
-        return next((step.name for step in reversed(self.steps) if step.done), None)
+        for step in reversed(self.steps):
+            if step.done:
+                return step.name
+        return None
 
     @property
     def open_call(self) -> Step | None:
         """The latest call without an answer, if there is one."""
-        return next((step for step in reversed(self.steps) if step.kind is StepKind.CALL and not step.done), None)
+        for step in reversed(self.steps):
+            if step.kind is StepKind.CALL and not step.done:
+                return step
+        return None
 
     @property
     def awaited_call(self) -> Step | None:
         """The call whose answer the next run needs. A reversal needs none for the call that it reverses."""
         call = self.open_call
-        return call if call is not None and call.compensating == self.compensating else None
+        if call is not None and call.compensating == self.compensating:
+            return call
+        return None
 
     @property
     def patches(self) -> set[str]:
-        return {name for step in self.steps for name in step.patches}
+        names: set[str] = set()
+        for step in self.steps:
+            names.update(step.patches)
+        return names
 
     @property
     def not_executed(self) -> int:
@@ -111,8 +122,11 @@ class Progress:
     @property
     def steps_to_last_phase(self) -> int:
         """How many steps there are up to and including the last phase that is done."""
-        steps = enumerate(self.steps, 1)
-        return max((number for number, step in steps if step.kind is StepKind.PHASE and step.done), default=0)
+        last = 0
+        for number, step in enumerate(self.steps, 1):
+            if step.kind is StepKind.PHASE and step.done:
+                last = number
+        return last
 
     @property
     def lost_phases(self) -> list[str]:
@@ -125,19 +139,30 @@ class Progress:
         return any(step.compensating for step in self.steps)
 
     def step(self, name: str) -> Step | None:
-        return next((step for step in self.steps if step.name == name), None)
+        for step in self.steps:
+            if step.name == name:
+                return step
+        return None
 
     def with_step(self, step: Step) -> Progress:
         """Return this progress with ``step``, which replaces the step of the same name if there is one."""
         if self.step(step.name) is None:
             return replace(self, steps=(*self.steps, step))
-        return replace(self, steps=tuple(step if each.name == step.name else each for each in self.steps))
+        steps = list(self.steps)
+        for position, recorded in enumerate(self.steps):
+            if recorded.name == step.name:
+                steps[position] = step
+        return replace(self, steps=tuple(steps))
 
     def with_phases_lost(self, *, after: int) -> Progress:
         """Return this progress, in which the phases after so many steps are not done. Calls keep their effect."""
-        later = self.steps[after:]
-        lost = (replace(step, done=False, result=None) if step.kind is StepKind.PHASE else step for step in later)
-        return replace(self, steps=(*self.steps[:after], *lost))
+        steps = list(self.steps[:after])
+        for step in self.steps[after:]:
+            if step.kind is StepKind.PHASE:
+                steps.append(replace(step, done=False, result=None))
+            else:
+                steps.append(step)
+        return replace(self, steps=tuple(steps))
 
     # Only the next three methods know how parameters and results are stored.
 
@@ -154,9 +179,15 @@ class Progress:
         documents = []
         for step in self.steps:
             encoded = encode(step.result, f"the result of {step.name!r}")
-            types = {"types": encoded.types} if encoded.types or is_extended else {}
-            fields = {name: value for name, value in vars(step).items() if value or name not in _SINCE_FORMAT_4}
-            documents.append(fields | {"kind": step.kind.value, "result": encoded.document} | types)
+            document = vars(step).copy()
+            for name in _SINCE_FORMAT_4:
+                if not document[name]:
+                    del document[name]
+            document["kind"] = step.kind.value
+            document["result"] = encoded.document
+            if encoded.types or is_extended:
+                document["types"] = encoded.types
+            documents.append(document)
         return documents
 
     @classmethod
@@ -168,7 +199,10 @@ class Progress:
             others["patches"] = tuple(others.get("patches", ()))
             return Step(kind=StepKind(kind), result=read_value(result, types), **others)
 
-        (head,) = parameters if isinstance(parameters, list) else [{"parameters": parameters, "types": [], "terms": {}}]
+        if isinstance(parameters, list):
+            (head,) = parameters
+        else:
+            head = {"parameters": parameters, "types": [], "terms": {}}
         restored = tuple(read_step(**step) for step in steps)
         return cls(operation, read_value(head["parameters"], head["types"]), restored, head["terms"])
 
@@ -185,4 +219,7 @@ def was_never_executed(step: Mapping[str, Any]) -> bool:
 
 def outline_of(step: Mapping[str, Any]) -> dict[str, Any]:
     """Return the document of a step without its result. It has "types", so that a worker of format 2 refuses it."""
-    return {**step, "result": RESULT_NOT_STORABLE if has_answered(step) and not step["done"] else None, "types": []}
+    result = None
+    if has_answered(step) and not step["done"]:
+        result = RESULT_NOT_STORABLE
+    return {**step, "result": result, "types": []}

@@ -38,7 +38,8 @@ def build_scope(principal: str | None, endpoint: str) -> str:
 
 def names_nobody(principal: object) -> bool:
     """Return ``True`` for a principal such as ``client:None``, which all callers without a client would share."""
-    return _NOBODY.search(str(principal)[-_END_OF_NOBODY:]) is not None
+    ending = str(principal)[-_END_OF_NOBODY:]
+    return _NOBODY.search(ending) is not None
 
 
 def endpoint_of(scope: str) -> str:
@@ -56,11 +57,14 @@ def endpoint_name(view_path: str, action: str | None, method: str, named: str | 
     :param named: replaces the view, so that retries survive a renaming of the view.
     """
     view = view_path if named is None else named
-    parts = [view, action, method.upper()] if action else [view, method.upper()]
+    parts = [view]
+    if action:
+        parts.append(action)
+    parts.append(method.upper())
     for part in parts:
         _check_name(part)
     # A colon inside a part must not look like the end of the part.
-    return ":".join(_escaped(part, also=":") for part in parts)
+    return ":".join(_escape(part, also=":") for part in parts)
 
 
 @lru_cache(maxsize=1024)
@@ -78,7 +82,7 @@ def _is_unsafe(text: str) -> bool:
     return not text.isprintable() and any(unicodedata.category(char) in _UNSAFE_CATEGORIES for char in text)
 
 
-def _escaped(text: str, *, also: str) -> str:
+def _escape(text: str, *, also: str) -> str:
     """Percent-encode ``%``, ``also`` and unsafe characters.
 
     A client may choose its principal, such as an API key in a header. If an odd character were refused instead, it
@@ -86,11 +90,14 @@ def _escaped(text: str, *, also: str) -> str:
     """
     if "%" not in text and also not in text and text.isprintable():
         return text
-    return "".join(
-        quote(char, safe="", errors="surrogatepass") if char in ("%", also) or _is_unsafe(char) else char
-        for char in text
-    )
+    escaped = []
+    for char in text:
+        if char in ("%", also) or _is_unsafe(char):
+            escaped.append(quote(char, safe="", errors="surrogatepass"))
+        else:
+            escaped.append(char)
+    return "".join(escaped)
 
 
-escape_principal = partial(_escaped, also=" ")
+escape_principal = partial(_escape, also=" ")
 """Returns a principal as it is written in a scope."""

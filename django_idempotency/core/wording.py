@@ -7,7 +7,8 @@ from datetime import timedelta
 
 def number_of(n: int, one: str) -> str:
     """Return, for example, ``1 record`` or ``2,000 records``."""
-    return f"{n:,} {one}{'' if n == 1 else 's'}"
+    noun = one if n == 1 else f"{one}s"
+    return f"{n:,} {noun}"
 
 
 def in_words(duration: timedelta) -> str:
@@ -28,7 +29,13 @@ def visible(text: str) -> str:
 
     Text from a client or another system could otherwise clear a terminal, or forge a line in a log.
     """
-    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+    shown = []
+    for char in text:
+        if char.isprintable():
+            shown.append(char)
+        else:
+            shown.append(ascii(char).strip("'"))
+    return "".join(shown)
 
 
 def advise_to_migrate(alias: str) -> str:

@@ -32,8 +32,13 @@ def list_unset(value: Any) -> list[list[str]]:
 
     If they came back as set, an update with ``exclude_unset`` would overwrite data with defaults.
     """
-    models = _find_models(value) if is_pydantic(type(value)) else ()
-    return [sorted(type(each).model_fields.keys() - each.model_fields_set) for each in models]
+    if not is_pydantic(type(value)):
+        return []
+    unset = []
+    for model in _find_models(value):
+        names = type(model).model_fields.keys() - model.model_fields_set
+        unset.append(sorted(names))
+    return unset
 
 
 def rebuild(cls: Any, parts: Any, unset: Sequence[list[str]]) -> Any:
@@ -49,7 +54,8 @@ def rebuild(cls: Any, parts: Any, unset: Sequence[list[str]]) -> Any:
     if issubclass(cls, tuple):
         return cls(**parts)
     computed = {each.name for each in fields(cls) if not each.init}
-    value = cls(**{name: part for name, part in parts.items() if name not in computed})
+    arguments = {name: part for name, part in parts.items() if name not in computed}
+    value = cls(**arguments)
     for name, part in parts.items():  # __post_init__ may have changed a field for the second time.
         object.__setattr__(value, name, part)
     return value

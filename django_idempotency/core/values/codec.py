@@ -18,7 +18,7 @@ from .classes import is_pydantic, list_unset, rebuild, take_apart
 from .documents import DEEPEST, NOT_STORABLE, NotStorable, copy_leaf, require_room, require_single_values
 from .money import MONEY_TYPES, find_money_type
 from .places import abbreviate_if_long, visit_places
-from .registry import class_named, find_class_name, find_functions, type_named
+from .registry import ValueType, class_named, find_class_name, find_functions, type_named
 
 _Place: TypeAlias = tuple[str | int, ...]
 
@@ -80,7 +80,10 @@ def as_stored(value: object, path: str, *, in_order: bool = True, with_classes: 
         copy = decode(encoded)
     except Exception as error:
         raise NotStorable(f"{path} has a registered type whose decode raised {type(error).__name__}.") from error
-    if encoded.types and encode(copy, path, in_order=in_order, with_classes=with_classes).document != encoded.document:
+    if not encoded.types:
+        return copy
+    encoded_again = encode(copy, path, in_order=in_order, with_classes=with_classes)
+    if encoded_again.document != encoded.document:
         raise NotStorable(f"{path} has a registered type whose decode does not undo its encode.")
     return copy
 
@@ -98,17 +101,27 @@ def _spell_key(document: Any) -> str:
 
 
 def _read_keys(members: dict[str, Any], documents: list[Any], types: list[list[Any]]) -> dict[Any, Any]:
-    keys = dict(zip(map(_spell_key, documents), decode(Encoded(documents, types)), strict=True))
-    return {keys[name]: member for name, member in members.items()}
+    names = map(_spell_key, documents)
+    keys = decode(Encoded(documents, types))
+    keys_by_name = dict(zip(names, keys, strict=True))
+    return {keys_by_name[name]: member for name, member in members.items()}
+
+
+def _unescape_names(members: dict[str, Any]) -> dict[str, Any]:
+    return {_unescape(name): member for name, member in members.items()}
+
+
+def _read_instance(parts: Any, name: str, *unset: list[str]) -> Any:
+    return rebuild(class_named(name), parts, unset)
 
 
 # No name has a dot, so no project can have registered it. A worker that lacks one of them refuses the record.
 _DECODERS: dict[str, Callable[..., Any]] = {
     "float": float,
     "text": _unescape,
-    "names": lambda members: {_unescape(name): member for name, member in members.items()},
+    "names": _unescape_names,
     "keys": _read_keys,
-    "class": lambda parts, name, *unset: rebuild(class_named(name), parts, unset),
+    "class": _read_instance,
     **{cls.__name__: cls for cls in KEPT_IN_CLASSES},
     **{known.name: known.decode for known in MONEY_TYPES.values()},
 }
@@ -116,6 +129,12 @@ _DECODERS: dict[str, Callable[..., Any]] = {
 
 @dataclass(repr=False)
 class _Encoder:
+    """Each method returns the JSON of a value, and adds the types in it to ``types``.
+
+    ``path`` names the value in errors, ``place`` locates it in the document, and ``room`` is how many more levels of
+    nesting are allowed.
+    """
+
     in_order: bool
     for_column: bool
     with_classes: bool
@@ -141,27 +160,42 @@ class _Encoder:
         document = self.encode(_convert(value, take_apart, path), path, place, room - 1)
         self.types.append([place, "class", name, *list_unset(value)])
         if is_pydantic(type(value)):
-            types = [[inner[len(place) :], *rest] for inner, *rest in self.types[first:]]
+            # The model is decoded on its own, so its places must start at the model.
+            types = []
+            for inner_place, *rest in self.types[first:]:
+                types.append([inner_place[len(place) :], *rest])
             _require_equal_model(value, Encoded(document, types), path)
         return document
 
     def encode_by_kind(self, value: Any, path: str, place: _Place, room: int) -> Any:
         known = find_functions(type(value), self.ignored)
-        if known is None and isinstance(value, str | int | float | None):
+        if known is not None:
+            require_room(room, path)
+            return self._encode_by_functions(value, known, path, place, room - 1)
+        if isinstance(value, str | int | float | None):
             return self._encode_leaf(value, path, place)
+
         require_room(room, path)
-        if known is None and isinstance(value, dict):
+        if isinstance(value, dict):
             return self._encode_members(value, path, place, room - 1)
-        if known is None and (isinstance(value, list | tuple) or (self.owner and type(value) in KEPT_IN_CLASSES)):
+        is_kept_collection = self.owner and type(value) in KEPT_IN_CLASSES
+        if isinstance(value, list | tuple) or is_kept_collection:
             return self._encode_items(value, path, place, room - 1)
+
         # A project's own conversion of money goes first, because its records and fingerprints were made with it.
-        if known is None and not _has_own_conversion(type(value)):
-            known = find_money_type(type(value))
-        if known is None:
-            self._allow_loss_of_class(value, path)
-            return self.encode(_convert(value, _simplify, path), path, place, room - 1)
-        inner = replace(self, owner=None) if self.owner else self  # A decode function gets the same in any place.
-        document = inner.encode(_convert(value, known.encode, path), path, place, room - 1)
+        if not _has_own_conversion(type(value)):
+            money = find_money_type(type(value))
+            if money is not None:
+                return self._encode_by_functions(value, money, path, place, room - 1)
+        self._allow_loss_of_class(value, path)
+        return self.encode(_convert(value, _simplify, path), path, place, room - 1)
+
+    def _encode_by_functions(self, value: Any, known: ValueType, path: str, place: _Place, room: int) -> Any:
+        inner = self
+        if self.owner:
+            # The decode function must get the same data, whether or not the value is a field of a class.
+            inner = replace(self, owner=None)
+        document = inner.encode(_convert(value, known.encode, path), path, place, room)
         self.types.append([place, known.name, *known.details(value)])
         return document
 
@@ -171,8 +205,12 @@ class _Encoder:
             raise _refuse_unregistered(value, path)
 
     def _encode_items(self, value: Any, path: str, place: _Place, room: int) -> Any:
-        items = sorted(value, key=repr) if isinstance(value, set | frozenset) else value
-        document = [self.encode(each, f"{path}[{at}]", (*place, at), room) for at, each in enumerate(items)]
+        items = value
+        if isinstance(value, set | frozenset):
+            items = sorted(value, key=repr)
+        document = []
+        for position, item in enumerate(items):
+            document.append(self.encode(item, f"{path}[{position}]", (*place, position), room))
         if self.with_classes and self.owner and type(value) in KEPT_IN_CLASSES:
             self.types.append([place, type(value).__name__])
         elif isinstance(value, tuple):
@@ -192,30 +230,46 @@ class _Encoder:
 
     def _encode_members(self, value: dict[Any, Any], path: str, place: _Place, room: int) -> Any:
         require_single_values(value, path)
-        if all(isinstance(key, str) and not (self.with_classes and find_class_name(type(key))) for key in value):
-            is_escaped = self.for_column and any(map(NOT_STORABLE.search, value))
-            names = [_escape(key) if is_escaped else str.__str__(key) for key in value]
-            entry: list[Any] | None = [place, "names"] if is_escaped else None
-        else:
+        entry: list[Any] | None = None
+        if not self._has_only_text_keys(value):
             names, keys = self._encode_keys(list(value), path, room)
             entry = [place, "keys", keys.document, keys.types]
+        elif self.for_column and any(map(NOT_STORABLE.search, value)):
+            names = [_escape(key) for key in value]
+            entry = [place, "names"]
+        else:
+            names = [str.__str__(key) for key in value]
+
         members = {name: value[key] for name, key in zip(names, list(value), strict=True)}
-        document = {
+        order = sorted(members) if self.in_order else members
+        document = {}
+        for name in order:
             # Shortened, because each member copies the path, and a client may have chosen the name.
-            name: self.encode(members[name], f"{path}.{name[:40]}", (*place, name), room)
-            for name in (sorted(members) if self.in_order else members)
-        }
+            member_path = f"{path}.{name[:40]}"
+            document[name] = self.encode(members[name], member_path, (*place, name), room)
+        # This entry comes last, because the members are decoded while they still have their stored names.
         if entry:
             self.types.append(entry)
         return document
 
+    def _has_only_text_keys(self, value: dict[Any, Any]) -> bool:
+        for key in value:
+            if not isinstance(key, str):
+                return False
+            if self.with_classes and find_class_name(type(key)):  # such as a member of registered TextChoices
+                return False
+        return True
+
     def _encode_keys(self, keys: list[Any], path: str, room: int) -> tuple[list[str], Encoded]:
         """Return the names that the keys have in JSON, and the list of the keys with their types."""
         encoder = replace(self, types=[])
-        documents = [encoder.encode(key, f"a key of {path}", (at,), room) for at, key in enumerate(keys)]
-        typed = {place[0] for place, *_ in encoder.types}
-        for at, (key, document) in enumerate(zip(keys, documents, strict=True)):
-            comes_back = at in typed or key == document or self.owner or find_class_name(type(key))
+        documents = []
+        for position, key in enumerate(keys):
+            documents.append(encoder.encode(key, f"a key of {path}", (position,), room))
+        typed_positions = {place[0] for place, *_ in encoder.types}
+        for position, key in enumerate(keys):
+            document = documents[position]
+            comes_back = position in typed_positions or key == document or self.owner or find_class_name(type(key))
             if not comes_back or not isinstance(document, str | int | float | None):
                 raise NotStorable(
                     f"{path} has a key that is a {type(key).__name__}: use texts, numbers, dates, UUIDs or the members "
@@ -265,22 +319,27 @@ def _has_own_conversion(cls: type) -> bool:
     return is_dataclass(cls) or any(hasattr(cls, method) for method in ("model_dump", *_CONVERSIONS))
 
 
-def _with_json_containers(dumped: Any) -> Any:
+def _convert_containers(dumped: Any) -> Any:
     """Return the dump of a pydantic model with lists for sets, and texts for keys, as its JSON has them."""
     if isinstance(dumped, dict):
-        members = {name if isinstance(name, str) else str(name): each for name, each in dumped.items()}
-        if len(members) < len(dumped):
-            raise ValueError("two keys have one text")
-        return {name: _with_json_containers(each) for name, each in members.items()}
+        members = {}
+        for key, member in dumped.items():
+            name = key if isinstance(key, str) else str(key)
+            if name in members:
+                raise ValueError("two keys have one text")
+            members[name] = _convert_containers(member)
+        return members
     if isinstance(dumped, set | frozenset):
         dumped = sorted(dumped, key=repr)
-    return [*map(_with_json_containers, dumped)] if isinstance(dumped, list | tuple) else dumped
+    if isinstance(dumped, list | tuple):
+        return [_convert_containers(item) for item in dumped]
+    return dumped
 
 
 def _simplify(value: Any) -> Any:  # noqa: PLR0911 - one for each kind
     """Return an object by its usual conversion, which does not bring its class back, or NotImplemented."""
     if hasattr(type(value), "model_dump"):
-        return _with_json_containers(value.model_dump())
+        return _convert_containers(value.model_dump())
     for method in _CONVERSIONS:
         if hasattr(type(value), method):
             return getattr(value, method)()
@@ -294,4 +353,6 @@ def _simplify(value: Any) -> Any:  # noqa: PLR0911 - one for each kind
     # Before a file is saved, its name says nothing about its content.
     if ("django.db.models.fields.files", "FieldFile") in bases and value._committed:  # noqa: SLF001
         return value.name
-    return str(value) if ("django.utils.functional", "Promise") in bases else NotImplemented
+    if ("django.utils.functional", "Promise") in bases:
+        return str(value)
+    return NotImplemented

@@ -11,11 +11,11 @@ from ..errors import LoggableError
 from ..wording import visible
 
 # Python writes larger floats with an exponent. PostgreSQL returns them without one, so they are read as integers.
-_WHOLE = 1e16
+_FIRST_FLOAT_WITH_EXPONENT = 1e16
 # Python's own limit of recursion depends on the depth of the caller, and is far from this.
 DEEPEST = 100
-# In bits: about 4,000 digits. Python reads 4,300 at most (sys.int_info.default_max_str_digits).
-_WIDEST = 13_000
+# About 4,000 digits. Python reads 4,300 at most (sys.int_info.default_max_str_digits).
+_MAX_INTEGER_BITS = 13_000
 
 NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
@@ -35,16 +35,19 @@ def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
     :param path: the name of the value in an error, such as ``parameters``.
     :raises NotStorable: the value has a part that is not JSON, or that PostgreSQL cannot store.
     """
+    if isinstance(value, str):
+        return _copy_text(value, path)
     if not isinstance(value, dict | list | tuple):
-        return _copy_text(value, path) if isinstance(value, str) else copy_leaf(value, path)
+        return copy_leaf(value, path)
     require_room(room, path)
     if not isinstance(value, dict):
         return [as_document(member, f"{path}[{position}]", room - 1) for position, member in enumerate(value)]
     _check_names(value, path)
-    return {
-        _copy_text(name, f"a key of {path}"): as_document(value[name], f"{path}.{name[:40]}", room - 1)
-        for name in sorted(value)
-    }
+    document = {}
+    for key in sorted(value):
+        name = _copy_text(key, f"a key of {path}")
+        document[name] = as_document(value[key], f"{path}.{key[:40]}", room - 1)
+    return document
 
 
 def sorted_by_name(document: Any) -> Any:
@@ -81,8 +84,9 @@ def _copy_text(value: str, path: str) -> str:
 
 def _hides_values(value: dict[Any, Any]) -> bool:
     """Return ``True`` for a ``QueryDict`` with several values for one name. It shows only the last one."""
-    stored = dict.values(value) if hasattr(type(value), "getlist") else ()
-    return any(isinstance(each, list) and len(each) > 1 for each in stored)
+    if not hasattr(type(value), "getlist"):
+        return False
+    return any(isinstance(each, list) and len(each) > 1 for each in dict.values(value))
 
 
 def copy_leaf(value: object, path: str) -> Any:
@@ -96,7 +100,7 @@ def copy_leaf(value: object, path: str) -> Any:
 
 
 def _copy_integer(value: int, path: str) -> int:
-    if value.bit_length() > _WIDEST:
+    if value.bit_length() > _MAX_INTEGER_BITS:
         raise NotStorable(f"{path} has thousands of digits, which Python does not read back.")
     return int(value)
 
@@ -104,7 +108,7 @@ def _copy_integer(value: int, path: str) -> int:
 def _copy_float(value: float, path: str) -> float | int:
     if not math.isfinite(value):
         raise NotStorable(f"{path} is {float(value)!r}, which JSON cannot hold.")
-    if abs(value) >= _WHOLE:
+    if abs(value) >= _FIRST_FLOAT_WITH_EXPONENT:
         # JSON has the digits of a float, which can stand for another integer than its bits.
         return int(Decimal(repr(float(value))))
-    return float(value) or 0.0
+    return float(value) or 0.0  # PostgreSQL has no negative zero.

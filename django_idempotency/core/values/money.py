@@ -21,14 +21,23 @@ def _write_money(money: Any) -> dict[str, Any]:
     return {"amount": money.amount, "currency": money.currency.code}
 
 
+def _read_django_money(fields: dict[str, Any], decimal_places: int) -> Any:
+    return _load("djmoney.money").Money(**fields, decimal_places=decimal_places)
+
+
+def _read_plain_money(fields: dict[str, Any]) -> Any:
+    return _load("moneyed").Money(**fields)
+
+
+def _read_currency(code: str) -> Any:
+    return _load("moneyed").get_currency(code)
+
+
 _DJANGO_MONEY = ValueType(
-    "django-money",
-    _write_money,
-    lambda fields, places: _load("djmoney.money").Money(**fields, decimal_places=places),
-    lambda money: [money.decimal_places],
+    "django-money", _write_money, _read_django_money, details=lambda money: [money.decimal_places]
 )
-_PLAIN_MONEY = ValueType("py-moneyed", _write_money, lambda fields: _load("moneyed").Money(**fields))
-_CURRENCY = ValueType("currency", lambda currency: currency.code, lambda code: _load("moneyed").get_currency(code))
+_PLAIN_MONEY = ValueType("py-moneyed", _write_money, _read_plain_money)
+_CURRENCY = ValueType("currency", lambda currency: currency.code, _read_currency)
 
 AMOUNTS = (_DJANGO_MONEY, _PLAIN_MONEY)
 
@@ -42,6 +51,8 @@ MONEY_TYPES = {
 
 def find_money_type(cls: type) -> ValueType | None:
     for (module, name), known in MONEY_TYPES.items():
-        if issubclass(cls, getattr(sys.modules.get(module), name, ())):
+        # If the module is not imported, no value can be of its class.
+        money_class = getattr(sys.modules.get(module), name, None)
+        if money_class is not None and issubclass(cls, money_class):
             return known
     return None

@@ -15,21 +15,32 @@ _ABBREVIATED: list[Any] = [[], "abbreviated places"]
 """A worker of format 3 takes this for a type that it does not know, and refuses the record."""
 
 # In characters. Ordinary values stay below these, so that workers of format 3 can read them.
-_ALLOWED_FOR_ALL, _ALLOWED_FOR_EACH = 4096, 128
+_ALLOWED_FOR_ALL = 4096
+_ALLOWED_FOR_EACH = 128
 
 
 def abbreviate_if_long(types: list[list[Any]]) -> list[list[Any]]:
-    size = sum(len(str(step)) + len('"", ') for place, *_ in types for step in place)
+    size = 0
+    for place, *_ in types:
+        for step in place:
+            size += len(str(step)) + len('"", ')
     if size <= _ALLOWED_FOR_ALL + _ALLOWED_FOR_EACH * len(types):
         return types
     abbreviated = [_ABBREVIATED]
     previous: Sequence[str | int] = ()
     for place, *rest in types:
-        most = min(len(place), len(previous))
-        shared = next((at for at in range(most) if place[at] != previous[at]), most)
+        shared = _count_shared_steps(place, previous)
         abbreviated.append([[shared, *place[shared:]], *rest])
         previous = place
     return abbreviated
+
+
+def _count_shared_steps(place: Sequence[str | int], previous: Sequence[str | int]) -> int:
+    most = min(len(place), len(previous))
+    for position in range(most):
+        if place[position] != previous[position]:
+            return position
+    return most
 
 
 def visit_places(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any, Any, list[Any]]]:
@@ -38,12 +49,19 @@ def visit_places(root: list[Any], types: list[list[Any]]) -> Iterator[tuple[Any,
     :param root: a list that has only the document, so that the document itself can be replaced.
     """
     is_abbreviated = types[:1] == [_ABBREVIATED]
+    if is_abbreviated:
+        types = types[1:]
     # The values on the way are kept, because each look-up of a long key would compare all of it.
     keys: list[Any] = [0]
     values = [root, root[0]]
-    for place, *rest in types[1:] if is_abbreviated else types:
-        shared, *steps = place if is_abbreviated else (0, *place)
-        del keys[shared + 1 :], values[shared + 2 :]
+    for place, *rest in types:
+        shared = 0
+        steps = place
+        if is_abbreviated:
+            shared, *steps = place
+        # Go back to the last shared step. What the lists began with always stays.
+        del keys[shared + 1 :]
+        del values[shared + 2 :]
         for step in steps:
             keys.append(step)
             values.append(values[-1][step])

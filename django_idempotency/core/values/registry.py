@@ -32,7 +32,9 @@ class ValueType:
 
 
 def _name_zone(value: datetime) -> list[str]:
-    return [value.tzinfo.key] if isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key else []
+    if isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+        return [value.tzinfo.key]
+    return []
 
 
 def _read_datetime(text: str, zone: str | None = None) -> datetime:
@@ -40,17 +42,22 @@ def _read_datetime(text: str, zone: str | None = None) -> datetime:
     if zone is None:
         return value
     # Not astimezone(), which moves a time that the clocks have skipped.
-    readings = (value.replace(tzinfo=ZoneInfo(zone), fold=fold) for fold in (0, 1))
-    return next((each for each in readings if each.utcoffset() == value.utcoffset()), value)
+    for fold in (0, 1):
+        in_zone = value.replace(tzinfo=ZoneInfo(zone), fold=fold)
+        if in_zone.utcoffset() == value.utcoffset():
+            return in_zone
+    return value
 
 
 def _write_duration(value: timedelta) -> str:
     length = abs(value)
-    return f"{'-' if value.days < 0 else ''}P{length.days}DT{length.seconds}.{length.microseconds:06}S"
+    sign = "-" if value.days < 0 else ""
+    return f"{sign}P{length.days}DT{length.seconds}.{length.microseconds:06}S"
 
 
 def _read_duration(text: str) -> timedelta:
-    length = timedelta(*map(int, re.findall(r"\d+", text)))
+    days, seconds, microseconds = map(int, re.findall(r"\d+", text))
+    length = timedelta(days, seconds, microseconds)
     return -length if text.startswith("-") else length
 
 
@@ -93,9 +100,11 @@ def register_type(
     if any(issubclass(plain, cls) for plain in (dict, list, tuple, str, bool, float)):
         raise ValueError(f"{cls.__name__} is stored as JSON. Register a class of your own.")
     for other in _types:
-        if (other is cls) != (_name_of(other) == name):
+        is_same_class = other is cls
+        is_same_name = _get_name(other) == name
+        if is_same_class != is_same_name:  # The same pair may be registered again.
             raise ValueError(
-                f"{other.__name__} is registered as {_name_of(other)!r}. Each class has one name of its own."
+                f"{other.__name__} is registered as {_get_name(other)!r}. Each class has one name of its own."
             )
     if encode is not None and decode is not None:
         _types[cls] = ValueType(name, encode, decode)
@@ -108,27 +117,34 @@ def register_type(
         )
 
 
-def _name_of(cls: type) -> str:
+def _get_name(cls: type) -> str:
     known = _types[cls]
     return known if isinstance(known, str) else known.name
 
 
 def find_functions(cls: type, ignored: Collection[str] = ()) -> ValueType | None:
     """Return the functions of a class or its nearest base, except those of the types whose names are ``ignored``."""
-    found = (_types[base] for base in cls.__mro__ if base in _types)
-    return next((each for each in found if isinstance(each, ValueType) and each.name not in ignored), None)
+    for base in cls.__mro__:
+        if base in _types:
+            known = _types[base]
+            if isinstance(known, ValueType) and known.name not in ignored:
+                return known
+    return None
 
 
 def find_class_name(cls: type) -> str | None:
     """Return the name of a class or its nearest registered base, if that is registered without functions."""
-    nearest = next((_types[base] for base in cls.__mro__ if base in _types), None)
-    return nearest if isinstance(nearest, str) else None
+    for base in cls.__mro__:
+        if base in _types:
+            nearest = _types[base]
+            return nearest if isinstance(nearest, str) else None
+    return None
 
 
 def class_named(name: str) -> type:
     """:raises UnknownType: no class is registered under this name."""
     for cls in _types:
-        if _name_of(cls) == name:
+        if _get_name(cls) == name:
             return cls
     raise UnknownType(f"A record has a value of the type {name!r}. Call register_type() for it in AppConfig.ready().")
 
