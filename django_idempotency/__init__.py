@@ -1,6 +1,14 @@
 """Idempotency keys for Django: a retried POST neither acts twice nor loses its answer."""
 
-from .core.errors import IdempotencyError, KeyReused, LeaseLost, OutcomeUnknown, ResponseNotStored, StoreUnavailable
+from .core.errors import (
+    IdempotencyError,
+    KeyReused,
+    LeaseLost,
+    OutcomeUnknown,
+    ResponseNotStored,
+    SilentTooLong,
+    StoreUnavailable,
+)
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import Decision, OutcomeRules
 from .core.policy import BodyCodec, IdempotencyPolicy, PolicyError
@@ -24,6 +32,7 @@ __all__ = [
     "OutcomeUnknown",
     "PolicyError",
     "ResponseNotStored",
+    "SilentTooLong",
     "StoreUnavailable",
     "register_type",
 ]
