@@ -1,10 +1,11 @@
 """Take each protection out of a copy of the project, one at a time, and see whether a test notices.
 
-    python -m tests.protections                     # what the quick tier notices
-    python -m tests.protections --tier=thorough     # all of it has to be noticed here
+    python -m tests.protections                     # all of them
     python -m tests.protections fingerprint renewal # some of them
+    python -m tests.protections --tier=wide renewal # search a later tier for a test that notices
 
-The file that is expected to notice runs first, and the whole tier only if it does not. A run ends at its first failure.
+The quick tier must notice each protection, unless ``NOTICED_LATER`` names a test for it. The file that is expected to
+notice runs first, and the whole tier only if it does not. A run ends at its first failure.
 """
 
 from __future__ import annotations
@@ -24,12 +25,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.conftest import TIERS
+
 PROJECT = Path(__file__).resolve().parents[1]
 PACKAGE = "django_idempotency"
 NOT_COPIED = shutil.ignore_patterns(".git", ".venv*", ".tox", ".*_cache", "__pycache__", "*.egg-info")
-
-MAY_MISS = {"quick": 2, "wide": 2, "full": 2, "thorough": 0}
-"""How many of the protections a tier may lose without noticing."""
 
 
 @dataclass(frozen=True)
@@ -123,6 +123,23 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
         Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
     ),
+    "lease in a sweeper's take": (
+        Edit(
+            "storage/postgres.py",
+            "make_interval(secs => %s) <= clock_timestamp()",
+            "make_interval(secs => %s) IS NOT NULL",
+        ),
+    ),
+    "pause in a sweeper's take": (
+        Edit("storage/postgres.py", "AND (sweep_after IS NULL OR sweep_after <= clock_timestamp())", ""),
+    ),
+    "portable: lease in a take": (
+        Edit("storage/portable.py", "lease_expires_at__lte=now - timedelta(seconds=stale_after),", ""),
+    ),
+    "portable: pause in a take": (Edit("storage/portable.py", "Q(sweep_after=None) | Q(sweep_after__lte=now),", ""),),
+    "fairness of the sweeper": (
+        Edit("recovery/choosing.py", "lambda system: system.seconds_used", "lambda system: 0"),
+    ),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
     "unknown status in an export": (Edit("management/export_charges.py", "in self._failed", '!= "paid"'),),
 }
@@ -132,7 +149,9 @@ EXPECTED_IN = {
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",
-    "unsigned id of a webhook": "tests/extras/test_refused_signatures.py",
+    "owner of a resumed key": "tests/integration/management/test_resume.py",
+    "lease of a resumed key": "tests/integration/management/test_resume.py",
+    **{name: "tests/integration/storage/test_conditional_take.py" for name in PROTECTIONS if name.endswith(" take")},
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "check in a proxy": "tests/internals/test_python.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
@@ -151,16 +170,40 @@ EXPECTED_IN = {
     "announcement of a call": "tests/integration/operations/test_steps.py",
     "doubt of an earlier attempt": "tests/integration/recovery/test_open_calls.py",
     "recovery beside retries": "tests/integration/recovery/test_properties.py",
-    "canceled intent": "tests/extras/test_stripe_flows.py",
     "derived key": "tests/unit/test_derivation.py",
     "isolation check": "tests/concurrency/test_isolation.py",
     "end of an asynchronous view": "tests/concurrency/test_async_views.py",
     "renewal": "tests/crash/test_promise.py",
-    "wait for the standby": "tests/clusters/test_failover.py",
-    "leaving a former primary": "tests/clusters/test_failover.py",
     "expiry test of pruning": "tests/unit/test_pruning.py",
 }
 """The file that is tried first. A wrong or missing entry only costs time."""
+
+
+@dataclass(frozen=True)
+class LaterTest:
+    tier: str
+    file: str
+    name: str
+
+
+NOTICED_LATER = {
+    "fairness of the sweeper": LaterTest(
+        "wide", "tests/integration/recovery/test_backlogs.py", "test_a_healthy_system_waits_for_one_time_out_of_another"
+    ),
+    "unsigned id of a webhook": LaterTest(
+        "full", "tests/extras/test_refused_signatures.py", "test_a_second_id_that_is_not_signed_is_refused"
+    ),
+    "canceled intent": LaterTest(
+        "full", "tests/extras/test_stripe_flows.py", "test_an_unpaid_intent_that_a_500_has_left_pays_no_seller"
+    ),
+    "wait for the standby": LaterTest(
+        "thorough", "tests/clusters/test_failover.py", "test_nobody_hears_of_a_commit_that_a_failover_loses"
+    ),
+    "leaving a former primary": LaterTest(
+        "thorough", "tests/clusters/test_failover.py", "test_connections_leave_a_primary_that_has_become_read_only"
+    ),
+}
+"""The one test that must notice. Only for what needs an extra or a cluster, or what prevents no more than a delay."""
 
 
 @contextmanager
@@ -176,15 +219,30 @@ def copy_without(*protections: str) -> Iterator[Path]:
 
 def first_failure_without(protection: str, tier: str) -> str | None:
     """The test that notices, or None."""
+    if protection in NOTICED_LATER:
+        return later_failure_without(protection)
     with copy_without(protection) as copy:
         expected = EXPECTED_IN.get(protection)
         return (expected and first_failure(copy, tier, expected)) or first_failure(copy, tier)
 
 
-def first_failure(copy: Path, tier: str, *files: str) -> str | None:
+def later_failure_without(protection: str) -> str | None:
+    test = NOTICED_LATER[protection]
+    selection = (test.file, "-k", test.name)
+    # On a machine that lacks what the test needs, its failure would say nothing about the protection.
+    if first_failure(PROJECT, test.tier, *selection):
+        sys.exit(f"{test.name} fails with the protection too. CONTRIBUTING.md says what the tier {test.tier} needs.")
+    with copy_without(protection) as copy:
+        return first_failure(copy, test.tier, *selection)
+
+
+def first_failure(copy: Path, tier: str, *selection: str) -> str | None:
     # The test of the list fails for each edit, and says nothing about the protection.
     options = ["-x", "-q", "--tb=no", f"--tier={tier}", "--ignore=tests/unit/test_protections.py"]
-    command, environment = [sys.executable, "-m", "pytest", *options, *files], os.environ | {"PYTHONPATH": str(copy)}
+    command, environment = (
+        [sys.executable, "-m", "pytest", *options, *selection],
+        os.environ | {"PYTHONPATH": str(copy)},
+    )
     run = subprocess.run(command, cwd=copy, env=environment, check=False, capture_output=True, text=True)
     failed = re.search(r"^FAILED (.+?)(?: - .*)?$", run.stdout, re.MULTILINE)
     if run.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not failed:
@@ -195,7 +253,7 @@ def first_failure(copy: Path, tier: str, *files: str) -> str | None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("protections", nargs="*", metavar="protection", help=", ".join(PROTECTIONS))
-    parser.add_argument("--tier", choices=MAY_MISS, default="quick")
+    parser.add_argument("--tier", choices=TIERS, default="quick")
     options = parser.parse_args()
     if unknown := set(options.protections) - set(PROTECTIONS):
         parser.error(f"unknown: {', '.join(sorted(unknown))}")
@@ -207,7 +265,7 @@ def main() -> int:
         noticed_by = first_failure_without(protection, options.tier)
         missed += noticed_by is None
         print(f"{protection:26} {time.monotonic() - began:4.0f} s  {noticed_by or 'NOT NOTICED'}", flush=True)
-    return int(missed > MAY_MISS[options.tier])
+    return int(missed > 0)
 
 
 if __name__ == "__main__":

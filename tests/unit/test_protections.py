@@ -1,6 +1,6 @@
 import pytest
 
-from tests.protections import EXPECTED_IN, PACKAGE, PROJECT, PROTECTIONS, Edit
+from tests.protections import EXPECTED_IN, NOTICED_LATER, PACKAGE, PROJECT, PROTECTIONS, Edit
 
 
 @pytest.mark.parametrize("protection", PROTECTIONS)
@@ -20,3 +20,10 @@ def test_an_edit_whose_text_is_gone_is_refused():
 def test_each_file_that_is_expected_to_notice_exists_and_belongs_to_a_protection():
     assert EXPECTED_IN.keys() <= PROTECTIONS.keys()
     assert [file for file in EXPECTED_IN.values() if not (PROJECT / file).is_file()] == []
+
+
+@pytest.mark.parametrize("protection", NOTICED_LATER)
+def test_each_test_that_must_notice_later_exists_and_belongs_to_a_protection(protection):
+    test = NOTICED_LATER[protection]
+    assert protection in PROTECTIONS
+    assert f"def {test.name}(" in (PROJECT / test.file).read_text(encoding="utf-8")
