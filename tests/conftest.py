@@ -62,6 +62,17 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
     return [f"database: {config.stash[DATABASE]}", f"tier: {tier} (of {', '.join(TIERS)}; choose with --tier)"]
 
 
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
+    """Name the seeds of a failed run. The header has one of them, but -q hides it."""
+    seed = config.getoption("randomly_seed", default=None)
+    if exitstatus == pytest.ExitCode.OK or seed is None:
+        return
+    hash_seed = os.environ.get("PYTHONHASHSEED", "random")
+    terminalreporter.write_line(f"To repeat this run: --randomly-seed={seed}, with PYTHONHASHSEED={hash_seed}")
+    for line in pytest_report_header(config):
+        terminalreporter.write_line(line)
+
+
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     # A few tests that somebody names are done before other processes have started.
     return 0 if names_tests(config) else min(os.cpu_count() or 1, MOST_WORKERS)

@@ -25,17 +25,41 @@ jobs:
       # The line is the one in the README, so that it is the one that works.
       - run: eval "$(grep -m 1 -E '^python3 .* -m pytest$' README.md)"
 
-  everything:
+  list:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        shell: bash # with pipefail
+        run: |
+          parts=$(.ci/run --list | jq --raw-input --null-input --compact-output '[inputs]')
+          echo "parts=$parts" >> "$GITHUB_OUTPUT"
+
+  part:
+    name: ${{ matrix.part }}
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
     runs-on: ubuntu-latest
     # .ci/run installs packages of Debian as root. Ubuntu has Chromium only as a snap.
     container:
       image: python:3.13-bookworm
       options: --shm-size=1g # PostgreSQL shares memory between its processes
-    timeout-minutes: 120
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # The upgrade test and the check of the API take releases from git.
       # The checkout belongs to the user of the runner, and the container runs as root.
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
+      - if: failure() || cancelled()
+        uses: actions/upload-artifact@v4
+        with:
+          name: report-${{ matrix.part }}
+          path: build/ci

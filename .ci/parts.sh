@@ -1,0 +1,75 @@
+# Each function `part_NAME` is a part of .ci/run, and a job on GitHub. It runs in a subshell of its own.
+# Tests on a server wait for locks and for other processes, so three processes (-n3) share two cores.
+
+# For the parts that differ from `thorough` mainly in their database. The unit tests need none.
+DATABASE_TESTS=(-q --tier=wide --ignore=tests/unit)
+
+# The README's test command, as it stands there.
+part_readme() {
+    command=$(grep -m 1 -E '^python3 .* -m pytest$' README.md)
+    IDEMPOTENCY_POSTGRES=15 bash -c "$command"
+}
+
+# The linters, the public API, the documentation and the built package. The soak mostly waits, so it runs beside them.
+part_lint_and_soak() {
+    install_project
+    install_clusters
+    install_redis
+    trap keep_soak_logs EXIT
+    tox run-parallel --parallel=3 --parallel-no-spinner -e soak,lint,docs,dist
+}
+
+# protect() under real tracers, and the oldest stripe with dj-stripe. Each has one process and its own SQLite file.
+part_other_packages() {
+    install_project
+    tox run-parallel --parallel=2 --parallel-no-spinner -e tracers,djstripe
+}
+
+# Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
+part_thorough() {
+    install_project
+    install_python 3.14
+    install_clusters
+    install_galera
+    install_browser
+    install_promtool
+    install_packages gettext
+    start_brokers
+    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 --tier=thorough --cov
+}
+
+# Claims and seals with plain statements, on Django 6.0. The other parts on PostgreSQL use the SQL functions.
+part_plain() {
+    install_project
+    install_python 3.14
+    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "${DATABASE_TESTS[@]}"
+}
+
+part_sqlite() {
+    install_project
+    DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" .venv/bin/python -m pytest "${DATABASE_TESTS[@]}"
+}
+
+part_mariadb() {
+    install_project
+    install_mysql_driver
+    install_clusters
+    install_galera
+    start_mariadb
+    .venv/bin/python -m pytest -n3 "${DATABASE_TESTS[@]}"
+    .venv/bin/python -m pytest -q -n0 --tier=thorough tests/clusters/test_galera.py
+}
+
+part_mysql() {
+    install_project
+    install_mysql_driver
+    start_mysql 8.4
+    .venv/bin/python -m pytest -n3 "${DATABASE_TESTS[@]}"
+}
+
+# The oldest supported Python and packages, with Django 5.2.
+part_oldest() {
+    install_project
+    install_python 3.10
+    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 --tier=wide
+}
