@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 import signal
-import time
+from concurrent.futures import wait
 from uuid import uuid4
 
 import psycopg
@@ -16,6 +16,7 @@ from django.db.models import Sum
 from django_idempotency.models import OutcomeCount
 from django_idempotency.monitoring.counting import SECONDS_BETWEEN_WRITES
 from tests.support.calls import call
+from tests.support.crowds import Crowd
 from tests.support.modes import ATOMIC, LEASED
 from tests.support.payer import effects
 from tests.support.servers import served
@@ -56,14 +57,18 @@ def test_an_orderly_stop_of_several_processes_loses_nothing(payer):
 
 @pytest.mark.thorough
 def test_a_kill_loses_what_was_not_written_and_no_effect(payer):
+    table = OutcomeCount._meta.db_table
     with served(COUNTING, workers=1, threads=4) as api:
         send(api, payer, 5)
         eventually(lambda: total("new") == 5, "the first ones are written", within=SECONDS_BETWEEN_WRITES + 15)
-        written = time.monotonic()
-        requests = send(api, payer, 5)
-        (worker,) = api.workers()
-        os.kill(worker, signal.SIGKILL)
-        assert time.monotonic() - written < SECONDS_BETWEEN_WRITES, "the machine is too slow for this"
+        # However long the next requests take, their counts cannot be written before the kill.
+        connection.cursor().execute(f"ALTER TABLE {table} RENAME TO elsewhere")
+        try:
+            requests = send(api, payer, 5)
+            (worker,) = api.workers()
+            os.kill(worker, signal.SIGKILL)
+        finally:
+            connection.cursor().execute(f"ALTER TABLE elsewhere RENAME TO {table}")
         for request in requests:
             answer = call(api.address, request, token=payer.token)
             assert (answer.status, answer.replayed, effects(request)) == (201, True, 1)
@@ -80,21 +85,25 @@ def test_requests_neither_wait_for_the_table_of_counts_nor_fail_by_it(payer, how
         if how == "locked":
             session.execute(f"LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
             send(api, payer, 3)
-            waits = "SELECT FROM pg_locks WHERE NOT granted AND relation = %s::regclass"
+            waits = "SELECT virtualtransaction FROM pg_locks WHERE NOT granted AND relation = %s::regclass"
             eventually(
                 lambda: session.execute(waits, (table,)).fetchall(),
                 "the thread waits for the table",
                 within=SECONDS_BETWEEN_WRITES + 15,
             )
+            with Crowd(1) as crowd:
+                sending = crowd.start(send, api, payer, 20)
+                waiters = set()
+                while not wait([sending], timeout=0.02).done:
+                    waiters.update(session.execute(waits, (table,)))
+                sending.result()
+            assert len(waiters) < 5, "only the few attempts of the thread wait, and not the 20 requests"
         else:
             session.execute(f"ALTER TABLE {table} RENAME TO elsewhere")
             session.commit()
             send(api, payer, 3)
             eventually(lambda: "could not be written" in api.log(), "it has tried", within=SECONDS_BETWEEN_WRITES + 15)
-        began = time.monotonic()
-        send(api, payer, 20)
-        assert time.monotonic() - began < SECONDS_BETWEEN_WRITES
-        if how == "gone":
+            send(api, payer, 20)
             session.execute(f"ALTER TABLE elsewhere RENAME TO {table}")
         session.commit()
     assert total("new") == 23

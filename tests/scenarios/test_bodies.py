@@ -7,7 +7,6 @@ import csv
 import gzip
 import io
 import json
-import time
 from contextlib import closing
 from copy import copy
 from unittest.mock import patch
@@ -461,14 +460,15 @@ class TestWhatCounts:
         assert problem(site.send(headers={"X-HTTP-Method-Override": "DELETE"})) == "key-reused"
 
 
-def test_a_large_document_costs_less_than_to_parse_it():
+def test_a_large_document_is_not_parsed_for_its_fingerprint():
     raw = json.dumps([number / 100 for number in range(100_000)]).encode()
     request = RequestFactory().post("/", raw, content_type="application/json")
-    started = time.process_time()
-    json.loads(raw)
-    parsed = time.process_time()
-    fingerprint(Content("POST", "", read_body(request)), FingerprintRules())
-    assert time.process_time() - parsed < parsed - started
+    with (
+        patch("django_idempotency.core.fingerprint.canonicalize", wraps=canonicalize) as parse,
+        patch.object(json.JSONDecoder, "decode", wraps=json.JSONDecoder().decode) as decode,
+    ):
+        fingerprint(Content("POST", "", read_body(request)), FingerprintRules())
+    assert (parse.call_count, decode.call_count) == (0, 0)
 
 
 def test_a_document_is_parsed_once_for_each_request(site):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from importlib import import_module
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -26,6 +25,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.storage.connecting import own_connection
+from tests.support.lock_timeouts import count_lock_timeouts
 
 from .site import BODY, Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises
@@ -145,10 +145,13 @@ class TestSessions:
         site.add(function(Handling(order), {}))
         site.client("ann")
         connection.cursor().execute("SET lock_wait_timeout = 30")
-        began = time.monotonic()
-        with own_connection("default") as backup, contextlib.closing(connection):
+        with (
+            own_connection("default") as backup,
+            contextlib.closing(connection),
+            count_lock_timeouts(connection) as timeouts,
+        ):
             assert site.send().status_code == 201
-        assert time.monotonic() - began < 20
+        assert timeouts == {"statement": 1}
         assert site.client("ann").session["cart"] == "empty"
 
     @pytest.mark.mariadb

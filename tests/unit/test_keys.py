@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import time
 import uuid
+from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given, strategies as st
@@ -115,12 +115,11 @@ def test_a_refusal_never_repeats_the_key(raw):
 
 
 @each("text", ["x", '"', ";", '"a";a', " ", "a,", "\x00"])
-def test_a_megabyte_is_refused_at_once(text):
+def test_a_megabyte_is_refused_before_it_is_searched(text):
     raw = text * 2**20
-    started = time.process_time()
-    with pytest.raises(MalformedKey, match="too long"):
+    with patch("django_idempotency.core.keys.BARE_KEY") as pattern, pytest.raises(MalformedKey, match="too long"):
         parse_key(raw)
-    assert time.process_time() - started < 1
+    assert pattern.fullmatch.call_count == 0
 
 
 @given(st.text(alphabet=PRINTABLE, min_size=1, max_size=MAX_KEY_LENGTH).filter(str.strip))

@@ -208,13 +208,15 @@ def test_steps_in_a_phase_are_refused_and_undo_it(workshop):
 
 
 def test_a_call_is_recorded_before_it_is_sent_and_again_with_its_answer(workshop, rival):
+    began = int(workshop.store.now())
+
     def one(op):
         def look(key):
             seen = rival.store.find(workshop.record(called).id)
             (step,) = seen.progress.steps
             assert (step.name, step.kind, step.done, step.sends) == ("send", StepKind.CALL, False, 1)
             assert step.key == key == op.derived_key("send") == workshop.derived_key(called, "send")
-            assert abs(step.started_at - workshop.store.now()) < 10
+            assert began - 1 <= step.started_at <= workshop.store.now() + 1
             assert seen.progress.parameters == {"amount": 5}
             return {"ok": True}
 

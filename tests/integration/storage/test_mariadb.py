@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from uuid import uuid4
 
@@ -32,6 +31,7 @@ from django_idempotency.storage.transaction_state import require_same_transactio
 from tests.support.backends import on_mariadb
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.lock_timeouts import count_lock_timeouts
 from tests.support.modes import TRANSACTIONAL
 from tests.support.waiting import eventually
 
@@ -147,13 +147,12 @@ def tag(execute, sql, params, many, context):
 
 def test_a_claim_waits_for_a_rival_no_longer_than_max_wait(keys, rival):
     claim = new_claim(max_wait=0.0)
-    with keys.undone():
+    with keys.undone(), count_lock_timeouts(connections[rival.alias]) as timeouts:
         assert keys.claim(claim).verdict is Verdict.CLAIMED
-        began = time.monotonic()
         assert rival.claim(rival_of(claim)).verdict is Verdict.WAITED
         with connections[rival.alias].execute_wrapper(tag):
             assert rival.claim(rival_of(claim)).verdict is Verdict.WAITED
-        assert time.monotonic() - began < 30, "the server's own limit is 50 s"
+    assert timeouts == {"statement": 2}
     assert rival.claim(rival_of(claim)).verdict is Verdict.CLAIMED
 
 
@@ -173,12 +172,15 @@ def test_a_transaction_does_not_keep_its_rows_locked_until_a_backup_ends(backend
     lab, claim, administrator = backend.laboratory, keys.own(new_claim()), backend.laboratory.session()
     lab.do("SET lock_wait_timeout = 30", alias=keys.alias)
     lab.do("LOCK TABLES idempotency_key READ", alias=administrator)
-    began = time.monotonic()
-    with pytest.raises(OperationalError) as caught, keys.atomic():
+    with (
+        count_lock_timeouts(connections[keys.alias]) as timeouts,
+        pytest.raises(OperationalError) as caught,
+        keys.atomic(),
+    ):
         write(keys, claim)
     lab.do("UNLOCK TABLES", alias=administrator)
     assert transient_cause(caught.value)
-    assert time.monotonic() - began < 20
+    assert timeouts == {"statement": 1}
 
 
 def test_the_answer_of_a_call_waits_until_a_backup_ends(backend, keys):

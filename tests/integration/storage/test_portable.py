@@ -126,7 +126,7 @@ def test_a_clock_that_is_put_back_without_time_zone_support_makes_no_lease_longe
         claim = keys.own(new_claim(lease=30.0))
         set_local_time(monkeypatch, "EST5")
         assert 0 < keys.store.find(claim.id).lease_left <= 30
-        assert abs(keys.store.now() - time.time()) < 5
+        assert int(time.time()) <= keys.store.now() <= time.time() + 1
     finally:
         monkeypatch.undo()
         time.tzset()
