@@ -140,12 +140,14 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "fairness of the sweeper": (
         Edit("recovery/choosing.py", "lambda system: system.seconds_used", "lambda system: 0"),
     ),
+    "probe of msgspec": (Edit("core/fast_json.py", "_rewrite_with_msgspec(_PROBE) == expected.encode()", "True"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
     "unknown status in an export": (Edit("management/export_charges.py", "in self._failed", '!= "paid"'),),
 }
 
 EXPECTED_IN = {
     "unknown status in an export": "tests/unit/test_export_charges.py",
+    "probe of msgspec": "tests/extras/test_msgspec.py",
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
     "signature": "tests/integration/docs/test_webhooks.py",

@@ -8,9 +8,17 @@ from contextlib import suppress
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from typing import Any, TypeAlias
 
+from . import fast_json
+from .json_numbers import may_be_rounded
+
 JsonValue: TypeAlias = (
     "bool | int | float | str | list[JsonValue] | tuple[JsonValue, ...] | dict[str, JsonValue] | None"
 )
+
+_SMALLEST_FOR_MSGSPEC = 1024
+"""In bytes. A smaller text takes only microseconds either way."""
+
+_ESCAPED_COLON = re.compile(rb"\\u003[aA]")
 
 
 def parse_exactly(raw: bytes) -> JsonValue:
@@ -41,26 +49,26 @@ def canonicalize(raw: bytes) -> bytes:
 
     :raises ValueError: as those two do.
     """
-    if not _may_be_rounded(raw) and not _ESCAPED_COLON.search(raw):
+    if _ESCAPED_COLON.search(raw):  # It would spoil the count in _has_valid_names().
+        return canonical_json(parse_exactly(raw))
+    text = None
+    if len(raw) >= _SMALLEST_FOR_MSGSPEC:
+        text = fast_json.rewrite(raw)
+    if text is None and not may_be_rounded(raw):
         with suppress(RecursionError):
-            text = _ENCODER.encode(json.loads(raw.decode())).encode()
-            # Each colon is written again, unless its member was dropped for another one of the same name.
-            if text.count(b":") == raw.count(b":") and _EXACT.encode() not in text:
-                return text
+            value = json.loads(raw.decode())
+            text = _ENCODER.encode(value).encode()
+    if text is not None and _has_valid_names(raw, text):
+        return text
     return canonical_json(parse_exactly(raw))
 
 
-def _may_be_rounded(raw: bytes) -> bool:
-    """Return ``False`` only if no number has more than 15 digits around its point, or more than two in its exponent."""
-    shape = raw.translate(_SHAPES, b"+-") + b","
-    return b"0" * 17 + b"," in shape or _LONG_WITH_EXPONENT.search(shape) is not None
-
-
-_SHAPES = bytes.maketrans(b"123456789.E]} \t\r\n", b"0000000000e,,,,,,")
-"""Makes a zero of each digit and point, and a comma of all that can follow a number."""
-
-_LONG_WITH_EXPONENT = re.compile(rb"e(?:000+|(?<=0{16}e)0+),")  # With its end, which that in a hash or UUID lacks.
-_ESCAPED_COLON = re.compile(rb"\\u003[aA]")
+def _has_valid_names(raw: bytes, rewritten: bytes) -> bool:
+    """Return ``True`` only if no object repeats a name, or has the name that stands for exact numbers."""
+    if _EXACT.encode() in rewritten:
+        return False
+    # Each colon is written again, unless its member was dropped for another one of the same name.
+    return rewritten.count(b":") == raw.count(b":")
 
 
 class ExactNumber(dict[str, str]):
@@ -71,22 +79,26 @@ _EXACT = "exact number"
 _ALL_DIGITS = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
-def _number(lexeme: str) -> float | ExactNumber:
+def _parse_number(lexeme: str) -> float | ExactNumber:
     value = float(lexeme)
     if len(lexeme) <= 16 and 1e-290 < abs(value) < 1e290:
         return value  # A float keeps 15 digits.
-    if (written := repr(value)) == lexeme:  # Most programs write floats like this.
+    written = repr(value)
+    if written == lexeme:  # Most programs write floats like this.
         return value
     exact = Decimal(lexeme)
-    return value if Decimal(written) == exact else ExactNumber({_EXACT: str(exact.normalize(_ALL_DIGITS))})
+    if Decimal(written) == exact:
+        return value
+    digits = str(exact.normalize(_ALL_DIGITS))
+    return ExactNumber({_EXACT: digits})
 
 
-def _object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+def _parse_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
     value = dict(members)
     if len(value) != len(members) or _EXACT in value:
         raise ValueError("an object has two members of one name, or the name that stands for exact numbers")
     return value
 
 
-_DECODER = json.JSONDecoder(parse_float=_number, object_pairs_hook=_object)
+_DECODER = json.JSONDecoder(parse_float=_parse_number, object_pairs_hook=_parse_object)
 _ENCODER = json.JSONEncoder(check_circular=False, sort_keys=True, separators=(",", ":"))

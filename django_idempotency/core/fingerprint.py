@@ -60,7 +60,8 @@ class FingerprintRules:
 
     def __post_init__(self) -> None:
         for name in ("include", "exclude", "headers"):
-            object.__setattr__(self, name, _names(name, getattr(self, name)))
+            names = _validate_names(name, getattr(self, name))
+            object.__setattr__(self, name, names)
         if self.include and self.exclude:
             raise ValueError("FingerprintRules: give include or exclude, not both; include alone says what counts.")
         for path in (*self.include, *self.exclude):
@@ -73,40 +74,48 @@ class FingerprintRules:
                 raise ValueError(f"FingerprintRules: {header!r} is not the name of a header.")
             if header.upper().startswith("HTTP_"):
                 raise ValueError(f"FingerprintRules: write {header!r} as clients send it, not as request.META has it.")
-        object.__setattr__(self, "headers", tuple(sorted({header.lower() for header in self.headers})))
+        lowered = {header.lower() for header in self.headers}
+        object.__setattr__(self, "headers", tuple(sorted(lowered)))
 
     @cached_property
     def names_fields(self) -> bool:
         """Whether a rule is about a field of the body."""
-        return bool(self.include) or any(not path.startswith("?") for path in self.exclude)
+        if self.include:
+            return True
+        return any(not path.startswith("?") for path in self.exclude)
 
     @cached_property
     def _tree(self) -> _Tree:
         """The paths as nested names. A path ends at an empty branch. If two overlap, the shorter one wins."""
         tree: _Tree = {}
-        for path in sorted(self.include or self.exclude, key=lambda path: path.count(".")):
-            if _below(tree, path) is not None:
+        paths = self.include or self.exclude
+        for path in sorted(paths, key=lambda path: path.count(".")):
+            if _find_branch(tree, path) is not None:
                 continue
-            *way, last = path.split(".")
+            *parents, last = path.split(".")
             branch = tree
-            for name in way:
+            for name in parents:
                 branch = branch.setdefault(name, {})
             branch[last] = {}
         return tree
 
     def _drops(self, below: _Tree | None) -> bool:
-        return below is None if self.include else below == {}
+        if self.include:
+            return below is None  # No path leads to the field.
+        return below == {}  # A path ends at the field, or above it.
 
     def prune(self, value: JsonValue) -> JsonValue:
         """Remove the members that are not compared from ``value``, and return it."""
-        pending = [(value, self._tree)] if self._tree else []
+        if not self._tree:
+            return value
+        pending = [(value, self._tree)]
         while pending:
             item, tree = pending.pop()
             if isinstance(item, list):
                 pending.extend((element, tree) for element in item)
             elif type(item) is dict:  # not an ExactNumber
                 for name in list(item):
-                    below = _below(tree, name)
+                    below = _find_branch(tree, name)
                     if self._drops(below):
                         del item[name]
                     elif below:
@@ -115,11 +124,12 @@ class FingerprintRules:
 
     def counts(self, name: str) -> bool:
         """Return whether a field or file of a form is compared."""
-        return not self._tree or not self._drops(self._below_field(name))
-
-    def _below_field(self, name: str) -> _Tree | None:
-        below = _below(self._tree, name)
-        return _below(self._tree, _as_path(name)) if below is None else below
+        if not self._tree:
+            return True
+        below = _find_branch(self._tree, name)
+        if below is None:
+            below = _find_branch(self._tree, _as_path(name))
+        return not self._drops(below)
 
 
 class EventRules(FingerprintRules):
@@ -130,10 +140,11 @@ def _as_path(name: str) -> str:
     """Return the path of a field of a form: ``items.sku`` for ``items[0]sku`` and ``items[0][sku]``."""
     with suppress(UnicodeError):  # Unless Django has parsed the form, each character of the name is a byte.
         name = name.encode("latin-1").decode()
-    return ".".join(filter(None, re.split(r"\[\d*\]|[\[\].]", name)))
+    steps = re.split(r"\[\d*\]|[\[\].]", name)
+    return ".".join(step for step in steps if step)
 
 
-def _names(field_name: str, value: object) -> tuple[str, ...]:
+def _validate_names(field_name: str, value: object) -> tuple[str, ...]:
     # ("amount") is a string, and would be six names of one letter.
     if isinstance(value, str) or not isinstance(value, Iterable):
         raise TypeError(f"FingerprintRules: {field_name} must be a list or tuple of names, not {value!r}.")
@@ -149,7 +160,7 @@ def _names(field_name: str, value: object) -> tuple[str, ...]:
     return names
 
 
-def _below(tree: _Tree, name: str) -> _Tree | None:
+def _find_branch(tree: _Tree, name: str) -> _Tree | None:
     """Return the branch of ``name``: empty if a path ends there or above, None if no path leads there."""
     for step in name.split("."):
         if step not in tree:
@@ -272,15 +283,15 @@ def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
         "method": content.method.upper(),
         "handler": content.handler,
         "url": {**content.url_kwargs},
-        "query": _query(content, rules),
+        "query": _describe_query(content, rules),
         "principal": content.principal,
-        "headers": _headers(content.headers, rules) if rules.headers else {},
-        "body": _body(content.body, rules),
+        "headers": _describe_headers(content.headers, rules),
+        "body": _describe_body(content.body, rules),
     }
     return hashlib.sha256(canonical_json(document)).digest()
 
 
-def _query(content: Content, rules: FingerprintRules) -> JsonValue:
+def _describe_query(content: Content, rules: FingerprintRules) -> JsonValue:
     query = content.query
     if "charset" in dict(content.body.media_type):
         return query  # Django decodes the query with the charset of the body. In UTF-16, "&" separates nothing.
@@ -292,37 +303,48 @@ def _query(content: Content, rules: FingerprintRules) -> JsonValue:
     except UnicodeError:
         return query  # Django reads such a query as Latin-1, except for its percent-encoded bytes.
     pairs = parse_qsl(query, keep_blank_values=True, encoding="latin-1")
-    return _grouped((name, value) for name, value in pairs if rules.include or rules.counts(f"?{name}"))
+    if rules.include:
+        return _group_by_name(pairs)  # These rules name only fields of the body.
+    compared = [(name, value) for name, value in pairs if rules.counts(f"?{name}")]
+    return _group_by_name(compared)
 
 
-def _headers(headers: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonValue:
+def _describe_headers(headers: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonValue:
+    if not rules.headers:
+        return {}
     # RFC 9110: the case of names means nothing (section 5.1), nor does white space around a value (5.5).
-    lowered = ((name.lower(), value.strip(" \t")) for name, value in headers)
-    return _grouped((name, value) for name, value in lowered if name in rules.headers)
+    compared = []
+    for name, value in headers:
+        lowered = name.lower()
+        if lowered in rules.headers:
+            compared.append((lowered, value.strip(" \t")))
+    return _group_by_name(compared)
 
 
-def _body(body: Body, rules: FingerprintRules) -> JsonValue:
+def _describe_body(body: Body, rules: FingerprintRules) -> JsonValue:
     match body:
         case EmptyBody(media_type):
             return [media_type, "empty"]
         case JsonBody(raw, media_type):
-            return [media_type, *_json(raw, rules)]
+            return [media_type, *_describe_json(raw, rules)]
         case FormBody(fields, media_type):
-            return [media_type, "form", _fields(fields, rules)]
+            return [media_type, "form", _describe_fields(fields, rules)]
         case MultipartBody(fields, files, media_type):
             if rules.include and "charset" in dict(media_type):
                 rules = FingerprintRules()  # In UTF-7, the view reads "+AGE-mount" as "amount".
-            described = ((each.field, (each.name, each.media_type, each.sha256)) for each in files)
-            compared = ((name, file) for name, file in described if rules.counts(name))
-            return [media_type, "multipart", _fields(fields, rules), _grouped(compared)]
+            return [media_type, "multipart", _describe_fields(fields, rules), _describe_files(files, rules)]
         case OpaqueBody(sha256, media_type):
             return [media_type, "bytes", sha256]
 
 
-def _json(raw: bytes, rules: FingerprintRules) -> tuple[str, str]:
+def _describe_json(raw: bytes, rules: FingerprintRules) -> tuple[str, str]:
     """Compare the value of the body. If it is no valid JSON, compare its bytes: the view decides what to do with it."""
     try:
-        text = canonical_json(rules.prune(parse_exactly(raw))) if rules.include or rules.exclude else canonicalize(raw)
+        if rules.include or rules.exclude:
+            compared = rules.prune(parse_exactly(raw))
+            text = canonical_json(compared)
+        else:
+            text = canonicalize(raw)
         return "json", hashlib.sha256(text).hexdigest()
     except ValueError:
         return "bytes", hashlib.sha256(raw).hexdigest()
@@ -332,16 +354,32 @@ _TOKENS = frozenset({"csrfmiddlewaretoken", "g-recaptcha-response", "h-captcha-r
 """The fields of a form that change each time it is loaded or sent: Django's protection against CSRF, and captchas."""
 
 
-def _fields(fields: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonValue:
-    return _grouped((name, _shorten(value)) for name, value in fields if rules.counts(name) and name not in _TOKENS)
+def _describe_fields(fields: Iterable[tuple[str, str]], rules: FingerprintRules) -> JsonValue:
+    compared = []
+    for name, value in fields:
+        if rules.counts(name) and name not in _TOKENS:
+            compared.append((name, _shorten(value)))
+    return _group_by_name(compared)
+
+
+def _describe_files(files: Iterable[FileDigest], rules: FingerprintRules) -> JsonValue:
+    compared = []
+    for file in files:
+        if rules.counts(file.field):
+            description = (file.name, file.media_type, file.sha256)
+            compared.append((file.field, description))
+    return _group_by_name(compared)
 
 
 def _shorten(value: str) -> JsonValue:
     """Return a short text as it is, and a long one as its digest: JSON could make it six times as large."""
-    return [hashlib.sha256(value.encode(errors="surrogatepass")).hexdigest()] if len(value) > _CHUNK else value
+    if len(value) <= _CHUNK:
+        return value
+    encoded = value.encode(errors="surrogatepass")
+    return [hashlib.sha256(encoded).hexdigest()]
 
 
-def _grouped(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
+def _group_by_name(pairs: Iterable[tuple[str, JsonValue]]) -> JsonValue:
     grouped: dict[str, list[JsonValue]] = {}
     for name, value in pairs:
         grouped.setdefault(name, []).append(value)
@@ -355,7 +393,8 @@ def is_json(content_type: str) -> bool:
 def looks_like_json(form: bytes) -> bool:
     """Return ``True`` if a form may be JSON. curl and jQuery call any body a form, and many views do not mind."""
     form = form.strip(b" \t\r\n\v\f\0")  # json.loads() reads UTF-16 too
-    return form[:1] + form[-1:] in (b"{}", b"[]")
+    ends = form[:1] + form[-1:]
+    return ends in (b"{}", b"[]")
 
 
 class _Rewindable(Protocol):

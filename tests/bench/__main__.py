@@ -31,11 +31,7 @@ def main() -> None:
     run(parser, _report)
 
 
-def _report(options: argparse.Namespace) -> Iterator[str]:
-    from . import counting, workers
-    from .comparison import Comparison
-    from .peers import INSTALLED
-
+def _validate(options: argparse.Namespace) -> None:
     if options.rounds < 2:
         raise SystemExit("--rounds must be 2 or more.")
     if "instructions" in options.rows and not callgrind.is_installed():
@@ -44,11 +40,22 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
         raise SystemExit("PgBouncer is not installed. Install it, or choose other --rows.")
     if options.against and options.write:
         raise SystemExit("The manual shows no earlier commit. Leave out --against or --write.")
+
+
+def _report(options: argparse.Namespace) -> Iterator[str]:
+    from . import counting, workers
+    from .comparison import Comparison
+    from .peers import INSTALLED, MSGSPEC
+
+    _validate(options)
+    if MSGSPEC:
+        yield f"Only the rows that name it use msgspec {MSGSPEC}."
+        yield ""
     if INSTALLED:
         yield f"Beside {', '.join(f'{name} {number}' for name, number in INSTALLED.items())}:"
         yield ""
-    with workers.today_and(options.against) as versions:
-        comparison = Comparison(versions, options.against, options.rounds)
+    with workers.today_and(options.against) as versions, workers.with_msgspec(versions[0]) as with_msgspec:
+        comparison = Comparison(versions, options.against, options.rounds, with_msgspec)
         for row in USUAL:
             if row in options.rows:
                 began = time.monotonic()

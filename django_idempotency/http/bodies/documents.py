@@ -41,12 +41,22 @@ def read_document(content_type: str, file: Any, size: int, media_type: MediaType
         return None
     if not is_form and size > MAX_DEPTH:  # Each level takes a byte.
         _refuse_deep_json(file)
-    is_large = size > (_LARGEST_FORM if is_form else _LARGEST_JSON)
-    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
-    if is_large and not (needs_fields and (limit is None or size <= limit)):
+    largest = _LARGEST_FORM if is_form else _LARGEST_JSON
+    is_large = size > largest
+    if is_large and not needs_fields:
+        return None
+    if is_large and _exceeds_upload_limit(size):
         return None
     body = _parse_form(file.read(), media_type) if is_form else JsonBody(file.read(), media_type)
-    return replace(body, unparsed=OpaqueBody(digest_stream(file), media_type)) if body and is_large else body
+    if body is None or not is_large:
+        return body
+    unparsed = OpaqueBody(digest_stream(file), media_type)
+    return replace(body, unparsed=unparsed)
+
+
+def _exceeds_upload_limit(size: int) -> bool:
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    return limit is not None and size > limit
 
 
 def _refuse_deep_json(file: Any) -> None:
