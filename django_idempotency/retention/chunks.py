@@ -22,9 +22,11 @@ _BLOCKS = 8192
 # A chunk of a table without partitions.
 _ROWS = 50_000
 
-# The end of each partition, or of the table, that ``latest`` returns: some ten thousand records, read in milliseconds.
+# How much of each partition, or of the table, ``latest`` returns: some ten thousand records, read in milliseconds.
 _LATEST_BLOCKS = 512
 _LATEST_ROWS = 10_000
+# At so many places of a partition, besides its end, ``latest`` reads one record to see how new they are there.
+_PROBES = 128
 
 _PARTITIONS = """
 SELECT
@@ -51,14 +53,37 @@ def split(connection: BaseDatabaseWrapper) -> list[Keys]:
 
 
 def latest(connection: BaseDatabaseWrapper) -> list[Keys]:
-    """Return the latest sealed records. On PostgreSQL, they are at the end of each partition, since nearly none is
-    deleted singly."""
+    """Return a sample of the latest sealed records."""
     if store_for(connection.alias).partitioned:
-        found = _partitions(connection)
-        return [partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))) for partition, size in found if size]
+        return [_keep_latest(partition, size) for partition, size in _partitions(connection) if size]
     sealed = _sealed(connection)
     first = sealed.order_by("-sealed_at").values_list("sealed_at", flat=True)[_LATEST_ROWS - 1 : _LATEST_ROWS].first()
     return [sealed.filter(sealed_at__gte=first) if first else sealed]
+
+
+def _keep_latest(partition: Keys, size: int) -> Keys:
+    """Return all records of a partition if they are few, or else those that are stored near a new one."""
+    if size <= _LATEST_BLOCKS or not partition[_LATEST_ROWS:].exists():
+        return partition
+    newest = _find_newest_block(partition, size)
+    start = max(newest + 1 - _LATEST_BLOCKS, 0)
+    return partition.filter(_block(">=", start), _block("<", newest + _LATEST_BLOCKS))
+
+
+def _find_newest_block(partition: Keys, size: int) -> int:
+    """Compare the first records of some blocks, because no index orders a partition by time.
+
+    New records are usually at the end. But they first fill the space of deleted ones, and an update moves old ones.
+    """
+    spread = range(0, size, max(size // _PROBES, 1))
+    at_end = range(size - _LATEST_BLOCKS, size)
+    places = [f"({block},1)" for block in {*spread, *at_end}]
+    probed = partition.filter(RawSQL("ctid = ANY(%s::tid[])", [places], BooleanField()))
+    numbered = probed.annotate(block=RawSQL("(ctid::text::point)[0]::bigint", ()))
+    newest = numbered.order_by("-sealed_at", "-block").values_list("block", flat=True).first()
+    if newest is None:
+        return size - 1
+    return int(newest)
 
 
 def _sealed(connection: BaseDatabaseWrapper) -> Keys:

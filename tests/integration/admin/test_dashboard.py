@@ -21,7 +21,6 @@ from django_idempotency.admin.keys import IdempotencyKeyAdmin
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey, OldestInFlight, OutcomeCount
 from django_idempotency.monitoring import history
-from django_idempotency.retention import chunks
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.rules import Attachment, Partition, plan_actions
 from django_idempotency.storage.base import NEVER
@@ -144,9 +143,7 @@ class TestClaims:
 
 class TestSigns:
     @pytest.mark.full
-    def test_records_are_looked_at_when_somebody_asks(self, viewer, monkeypatch):
-        # Another test may have left a large, empty partition. New rows go to its beginning then, and not to its end.
-        monkeypatch.setattr(chunks, "_LATEST_BLOCKS", 10**9)
+    def test_records_are_looked_at_when_somebody_asks(self, viewer):
         now = timezone.now()
         for seconds in range(6):
             claim(

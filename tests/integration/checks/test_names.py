@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from django.core.checks import run_checks
-from django.db import connection
 from django.http import JsonResponse
 from django.urls import path
 
@@ -16,14 +15,6 @@ from example_project.payments.factories import AccountFactory
 from tests.support.keys import Keys, new_claim
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
-
-
-@pytest.fixture(autouse=True)
-def empty_partitions(db):
-    """The check reads the end of each partition. New rows would fill the gaps that earlier tests left before it."""
-    if connection.vendor == "postgresql":
-        with connection.cursor() as cursor:
-            cursor.execute("TRUNCATE idempotency_key")
 
 
 def hints(deploy=True):

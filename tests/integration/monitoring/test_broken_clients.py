@@ -82,12 +82,12 @@ def test_a_key_for_each_attempt_is_told_from_other_requests(keys, monkeypatch):
 
 @pytest.mark.full
 @on_both_stores
-def test_only_the_end_of_each_partition_is_read(keys, endpoint, monkeypatch):
+def test_only_a_sample_of_each_partition_is_read(keys, endpoint, monkeypatch):
     monkeypatch.setattr(chunks, "_LATEST_BLOCKS", 1)
     monkeypatch.setattr(chunks, "_LATEST_ROWS", 3)
     connection = connections[keys.alias]
     if connection.vendor == "postgresql":
-        # New rows would go into the room that deleted ones have left, and not to the end.
+        # The sample is one block, which must hold consecutive attempts.
         with connection.cursor() as cursor:
             cursor.execute("TRUNCATE idempotency_key")
     attempts(keys, endpoint, 60)
