@@ -2,9 +2,8 @@
 
 It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
 needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right
-or an encryption key is missing, or the database is read-only. The last lines name the points of
-docs/how-to/production.md that are not done. Signs of broken clients do not change the status. manage.py check
---database finds the same faults, and all others.
+or an encryption key is missing, or the database is read-only. Each fault comes with what to do about it. Signs of
+broken clients do not change the status. manage.py check --database finds the same faults, and all others.
 """
 
 from __future__ import annotations
@@ -189,5 +188,5 @@ def _open_points(found: Sequence[StatusReport]) -> Iterator[str]:
     """Name the points of the list for production that are not done."""
     points = dict.fromkeys(HEALTH[short_id(fault)] for report in found for fault in report.faults)
     if points:
-        yield "Not done yet, see docs/how-to/production.md:"
+        yield "Not done yet (the lines above say how):"
         yield from (f"  {point}" for point in points)

@@ -151,7 +151,7 @@ def test_the_last_lines_name_the_points_that_are_not_done(db):
     make_expired(days=3.5)
     lines = status()[0].splitlines()
     assert lines[-3:] == [
-        "Not done yet, see docs/how-to/production.md:",
+        "Not done yet (the lines above say how):",
         "  Sweep every minute",
         "  Prune every hour",
     ]
