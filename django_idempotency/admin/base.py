@@ -62,8 +62,9 @@ class KeyPages(_ModelAdmin):
 def mark_state(key: Any) -> str:
     """Return the state of a key for a list. It stands out if nothing will happen until a person decides."""
     state = find_state(key)
-    markup = '<strong class="idempotency-undecided">{}</strong>' if state == "needs review" else "{}"
-    return format_html(markup, ON_SCREEN[state])
+    if state == "needs review":
+        return format_html('<strong class="idempotency-undecided">{}</strong>', ON_SCREEN[state])
+    return format_html("{}", ON_SCREEN[state])
 
 
 def databases_of(request: Any) -> tuple[str, ...]:
@@ -73,9 +74,10 @@ def databases_of(request: Any) -> tuple[str, ...]:
     """
     allowed = current().ADMIN_DATABASES or _databases_of_account
     named = set(allowed(request) if callable(allowed) else allowed)
-    if aliases := tuple(alias for alias in current().DATABASES if alias in named):
-        return aliases
-    raise PermissionDenied("This person may see the keys of no database. Set IDEMPOTENCY['ADMIN_DATABASES'].")
+    aliases = tuple(alias for alias in current().DATABASES if alias in named)
+    if not aliases:
+        raise PermissionDenied("This person may see the keys of no database. Set IDEMPOTENCY['ADMIN_DATABASES'].")
+    return aliases
 
 
 def _databases_of_account(request: Any) -> tuple[str | None, ...]:
@@ -106,7 +108,9 @@ def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
     users = model._base_manager.using(alias)
     try:
         with transaction.atomic(alias):
-            return not users.exists() or (isinstance(caller, model) and _is_copied(caller, users))
+            if not users.exists():
+                return True
+            return isinstance(caller, model) and _is_copied(caller, users)
     except DatabaseFailure as error:
         if is_missing(error):
             return True  # Users are elsewhere.
@@ -115,9 +119,11 @@ def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
 
 def _is_copied(user: Any, users: Any) -> bool:
     """Return ``True`` if ``users`` are copies for foreign keys, and this one is among them, ``False`` otherwise."""
-    staff = {field.name: True for field in user._meta.fields if field.name == "is_staff"}
+    # Staff shows that a database has accounts of its own. Without that field, nothing tells them from copies.
+    if not any(field.name == "is_staff" for field in user._meta.fields):
+        return False
     copy = {"pk": user.pk, user.USERNAME_FIELD: user.get_username()}
-    return users.filter(**copy).exists() and not users.filter(**staff).exists()
+    return users.filter(**copy).exists() and not users.filter(is_staff=True).exists()
 
 
 def is_unreadable(error: DatabaseFailure) -> bool:
@@ -130,7 +136,8 @@ def _is_in_schema_of_tenant() -> bool:
         return False
     public = getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
     # Behind a pooler, and outside a transaction, the query may reach another session than the tenant's.
-    if set((schema_of_tenant() or "").split()) - {public}:
+    schemas = (schema_of_tenant() or "").split()
+    if any(schema != public for schema in schemas):
         return True
     return any(_read_schema(each) != public for each in connections_of_tenants() if each.vendor == "postgresql")
 

@@ -62,10 +62,11 @@ class ResponseForm(DecisionForm):
 
     def clean(self) -> dict[str, Any]:
         cleaned = super().clean() or self.cleaned_data
-        body, bodiless = cleaned.get("body", ""), cleaned.get("status") in WITHOUT_CONTENT
-        if bodiless and body:
-            self.add_error("body", _("A response with this status has no body."))
-        elif not bodiless and "status" in cleaned:
+        body = cleaned.get("body", "")
+        if cleaned.get("status") in WITHOUT_CONTENT:
+            if body:
+                self.add_error("body", _("A response with this status has no body."))
+        elif "status" in cleaned:
             try:
                 cleaned["data"] = _read_json(body, "body")
             except forms.ValidationError as error:
@@ -165,7 +166,9 @@ class CallSucceeded(ManualDecision):
 
     def carry_out(self, key: Any, seen: ClaimVersion, note: Note, cleaned: dict[str, Any]) -> Message:
         outcome = Happened(cleaned["result"], declined=self.declined)
-        return _report(decisions.answer_by_person(key._state.db, seen, note, _find_awaited_key(key) or "", outcome))
+        derived_key = _find_awaited_key(key) or ""
+        swept = decisions.answer_by_person(key._state.db, seen, note, derived_key, outcome)
+        return _report(swept)
 
 
 class CallFailed(CallSucceeded):

@@ -39,31 +39,41 @@ class DecisionPages(KeyPages):
         if not _has_expired(key):
             left = format_duration(key.lease_left)
             return {"no_decisions": _("Nothing yet: an attempt may still work on it. Look again in %s.") % left}
-        offered = [each for each in MANUAL_DECISIONS if each.applies_to(key)]
-        urls = [self.address_of(key, each.slug) if each.is_permitted(request, key) else "" for each in offered]
-        if any(urls):
-            return {"decisions": list(zip(offered, urls, strict=True))}
+        offered = []
+        for decision in MANUAL_DECISIONS:
+            if not decision.applies_to(key):
+                continue
+            url = ""
+            if decision.is_permitted(request, key):
+                url = self.address_of(key, decision.slug)
+            offered.append((decision, url))
+        if any(url for _decision, url in offered):
+            return {"decisions": offered}
         text = _("Your account may only look. If it cannot wait, send the address of this page to whoever is on call.")
         return {"no_decisions": text}
 
     def decide(self, request: HttpRequest, object_id: str, decision: ManualDecision) -> HttpResponse:
         key: Any = self.get_object(request, unquote(object_id))
-        if not self.has_view_permission(request, key) or (key is not None and not decision.is_permitted(request, key)):
+        if not self.has_view_permission(request, key):
             raise PermissionDenied
         if key is None:
             self.message_user(request, explain_refusal(Refusal.GONE), messages.ERROR)
             return HttpResponseRedirect(self.address(database_of(request), "changelist"))
-        shown = {"owner_token": key.owner_token, "lease_expires_at": f"{key.lease_expires_at}"}
-        form = decision.form(request.POST or None, initial=shown)
-        if request.method == "POST" and form.is_valid():
-            self._carry_out(request, key, decision, form)
-            if self.get_object(request, unquote(object_id)) is None:  # It is released.
-                return HttpResponseRedirect(self.address(key._state.db, "changelist"))
-        elif request.method == "POST" or _has_expired(key):
-            return self._ask(request, key, decision, form)
-        else:
+        if not decision.is_permitted(request, key):
+            raise PermissionDenied
+        if request.method != "POST" and not _has_expired(key):
             refusal = Refusal.SEALED if key.lease_expires_at is None else Refusal.ALIVE
             self.message_user(request, explain_refusal(refusal), messages.ERROR)
+            return HttpResponseRedirect(self.address_of(key))
+
+        shown = {"owner_token": key.owner_token, "lease_expires_at": f"{key.lease_expires_at}"}
+        form = decision.form(request.POST or None, initial=shown)
+        if request.method != "POST" or not form.is_valid():
+            return self._ask(request, key, decision, form)
+
+        self._carry_out(request, key, decision, form)
+        if self.get_object(request, unquote(object_id)) is None:  # It is released.
+            return HttpResponseRedirect(self.address(key._state.db, "changelist"))
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:

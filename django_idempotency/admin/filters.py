@@ -63,7 +63,8 @@ class DatabaseFilter(admin.SimpleListFilter):
 
     def choices(self, changelist: ChangeList) -> Iterator[Any]:
         chosen = database_of(self.request)
-        for choice, (alias, _title) in zip(list(super().choices(changelist))[1:], self.lookup_choices, strict=True):
+        _everything, *choices = super().choices(changelist)
+        for choice, (alias, _title) in zip(choices, self.lookup_choices, strict=True):
             yield {**choice, "selected": alias == chosen}
 
     def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:

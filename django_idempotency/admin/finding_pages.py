@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from django.contrib.auth import get_permission_codename, get_user_model
@@ -39,13 +40,23 @@ class _Result(NamedTuple):
     """What people have decided about a record that is gone."""
 
 
+@dataclass
+class _Findings:
+    """What the databases have returned, and why records may be missing."""
+
+    records: list[Any] = field(default_factory=list)
+    endpoints_tried: set[str] = field(default_factory=set)
+    unread_databases: list[str] = field(default_factory=list)
+    is_cut_short: bool = False
+
+
 class FindingPages(KeyPages):
     def find(self, request: HttpRequest) -> HttpResponse:
         """Search for a record. A single one opens at once."""
         if not self.has_view_permission(request):
             raise PermissionDenied
-        # PostgreSQL takes no NUL.
-        customer, key = (request.GET.get(name, "").replace("\0", "").strip() for name in ("customer", "key"))
+        customer = _read_parameter(request, "customer")
+        key = _read_parameter(request, "key")
         answer, found, decisions = _search(request, customer, key, sees_users=_may_view_users(request))
         if found and not answer:
             return HttpResponseRedirect(self.address_of(found[0]))
@@ -55,18 +66,17 @@ class FindingPages(KeyPages):
             "key": key,
             "answer": answer,
             "events": decisions,
-            "found": [
-                (
-                    self.address_of(each),
-                    mark_state(each),
-                    format_duration(each.age),
-                    describe_request(each),
-                    describe_caller(each),
-                )
-                for each in found
-            ],
+            "found": [self._describe_found(record) for record in found],
         }
         return self.render(request, "find.html", context)
+
+    def _describe_found(self, key: Any) -> tuple[str, ...]:
+        age = format_duration(key.age)
+        return self.address_of(key), mark_state(key), age, describe_request(key), describe_caller(key)
+
+
+def _read_parameter(request: HttpRequest, name: str) -> str:
+    return request.GET.get(name, "").replace("\0", "").strip()  # PostgreSQL takes no NUL.
 
 
 def _may_view_users(request: Any) -> bool:
@@ -80,41 +90,62 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
 
     :param sees_users: find users by their names. Whoever may not view them must not learn here who has an account.
     """
-    keys, typed = read_reference(text, current().HEADER), finding.spell_customer(customer)
-    if not keys and (text or not typed):
+    keys = read_reference(text, current().HEADER)
+    spellings = finding.spell_customer(customer)
+    is_no_key = text and not keys
+    is_empty = not keys and not spellings
+    if is_no_key or is_empty:
         return _Result("")
-    users = finding.find_users(typed) if sees_users else {}
+    users = finding.find_users(spellings) if sees_users else {}
+    findings = _search_databases(request, keys, spellings, users)
+    records = findings.records
+
+    exact_ids = finding.possible_ids([*spellings, *users], findings.endpoints_tried, keys)
+    exact_ids.extend(filter(None, map(as_id, keys)))
+    if len(records) == 1 and records[0].pk in exact_ids:
+        return _Result("", records)
+    if not records and not findings.unread_databases:
+        decisions = tell_decisions(request, exact_ids)
+        if decisions:
+            gone = _(
+                "The record of this request is gone. Read its history, and look at the payments before they pay again."
+            )
+            return _Result(gone, decisions=decisions)
+    doubt = _explain_doubt(findings.unread_databases, is_cut_short=findings.is_cut_short)
+    if doubt:
+        return _Result(doubt, records[:MOST_RESULTS])
+    if records:
+        return _Result(_introduce(len(records), has_key=bool(keys)), records[:MOST_RESULTS])
+    return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
+
+
+def _search_databases(
+    request: HttpRequest, keys: Sequence[str], spellings: list[str], users: dict[str, Any]
+) -> _Findings:
     deadline = time.monotonic() + PATIENCE
-    found, unread, is_cut_short = [], [], False
-    endpoints: set[str] = set()
+    findings = _Findings()
     for alias in databases_of(request):
         try:
             with closed_again(connections[alias]), time_limit(alias):
-                if keys and typed and not endpoints:
-                    endpoints = _known_endpoints()
-                callers = [*typed, *(name for name, user in users.items() if is_same_caller(request, alias, user))]
+                if keys and spellings and not findings.endpoints_tried:
+                    findings.endpoints_tried = _known_endpoints()
+                principals = [name for name, user in users.items() if is_same_caller(request, alias, user)]
                 search = finding.Search(
-                    alias, keys, callers, endpoints=endpoints, deadline=deadline, most=MOST_RESULTS + 1
+                    alias,
+                    keys,
+                    callers=spellings + principals,
+                    endpoints=findings.endpoints_tried,
+                    deadline=deadline,
+                    most=MOST_RESULTS + 1,
                 )
-                found += search.find()
-                is_cut_short |= search.is_cut_short
+                findings.records += search.find()
+                findings.is_cut_short |= search.is_cut_short
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
-            unread.append(alias)
-    found.sort(key=lambda record: record.claimed_at, reverse=True)
-    ids = [*finding.possible_ids([*typed, *users], endpoints, keys), *filter(None, map(as_id, keys))]
-    if len(found) == 1 and found[0].pk in ids:
-        return _Result("", found)
-    if not (found or unread) and (decisions := tell_decisions(request, ids)):
-        gone = _(
-            "The record of this request is gone. Read its history, and look at the payments before they pay again."
-        )
-        return _Result(gone, decisions=decisions)
-    doubt = _explain_doubt(unread, is_cut_short=is_cut_short)
-    if found or doubt:
-        return _Result(doubt or _introduce(len(found), has_key=bool(keys)), found[:MOST_RESULTS])
-    return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
+            findings.unread_databases.append(alias)
+    findings.records.sort(key=lambda record: record.claimed_at, reverse=True)
+    return findings
 
 
 def _explain_doubt(unread: list[str], *, is_cut_short: bool) -> str:
@@ -156,8 +187,10 @@ def _explain_absence(customer: str, *, has_key: bool, is_user: bool, sees_users:
 
 def _known_endpoints() -> set[str]:
     """Return the endpoints of the protected views, and all that were counted, such as those of functions."""
-    declared = {pair for protection in protections_of(views_in_use()) for pair in protection.endpoints}
-    known = {name for pair in declared for name in _spell(*pair)}
+    known: set[str] = set()
+    for protection in protections_of(views_in_use()):
+        for name, method in protection.endpoints:
+            known.update(_spell(name, method))
     if current().COUNTS:
         counted = OutcomeCount.objects.using(current().DATABASES[0]).order_by()
         known.update(counted.values_list("endpoint", flat=True).distinct())

@@ -43,12 +43,15 @@ class SingleKeyPages(DecisionPages):
         self, request: HttpRequest, object_id: str, form_url: str = "", extra_context: dict[str, Any] | None = None
     ) -> HttpResponse:
         key = self.get_object(request, unquote(object_id))
-        may_view = self.has_view_permission(request, key)
-        if key is None and may_view and (pk := as_id(object_id)) and _has_only_history(request, pk):
-            # "Recent actions" links here, also if the key was released, or is in another database.
-            return HttpResponseRedirect(self.address(database_of(request), "find", key=str(pk)))
-        context = self._describe(request, key) if key is not None and may_view else {}
-        return super().change_view(request, object_id, form_url, {**(extra_context or {}), **context})
+        context = dict(extra_context or {})
+        if self.has_view_permission(request, key):  # If not, Django's view refuses the request.
+            pk = as_id(object_id)
+            if key is not None:
+                context.update(self._describe(request, key))
+            elif pk and _has_only_history(request, pk):
+                # "Recent actions" links here, also if the key was released, or is in another database.
+                return HttpResponseRedirect(self.address(database_of(request), "find", key=str(pk)))
+        return super().change_view(request, object_id, form_url, context)
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
@@ -75,7 +78,8 @@ class SingleKeyPages(DecisionPages):
         shown = [name for name in self.fields if obj is None or _has(obj, name)]
         if not request.user.has_perm("django_idempotency.view_body_idempotencykey"):
             # A fingerprint tells whoever tries all of them which PIN was in the request.
-            shown = ["body_size" if name == "body" else name for name in shown if name != "fingerprint_hex"]
+            shown = [name for name in shown if name != "fingerprint_hex"]
+            shown = ["body_size" if name == "body" else name for name in shown]
         return [(_("Technical details"), {"fields": shown, "classes": ["collapse"]})]
 
     @admin.display(description=pgettext_lazy("idempotency", "scope"))
@@ -140,4 +144,7 @@ def _has(key: IdempotencyKey, name: str) -> bool:
         return key.state != State.SEALED.value
     if name == "body":
         return key.state == State.SEALED.value
-    return getattr(key, _SOURCES.get(name, name), True) not in (None, "", [])
+    column = _SOURCES.get(name, name)
+    if not hasattr(key, column):
+        return True  # A method of the admin computes it for every record.
+    return getattr(key, column) not in (None, "", [])

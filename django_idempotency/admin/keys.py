@@ -128,12 +128,11 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
             path("outbox/", guard(self.outbox), name=f"{URL_PREFIX}_outbox"),
             path("resume/", resume, name=f"{URL_PREFIX}_resume"),
             path("find/", guard(self.find), name=f"{URL_PREFIX}_find"),
-            *(
-                path(f"<path:object_id>/{each.slug}/", decide, {"decision": each}, name=f"{URL_PREFIX}_{each.slug}")
-                for each in MANUAL_DECISIONS
-            ),
-            *super().get_urls(),
         ]
+        for decision in MANUAL_DECISIONS:
+            route = f"<path:object_id>/{decision.slug}/"
+            urls.append(path(route, decide, {"decision": decision}, name=f"{URL_PREFIX}_{decision.slug}"))
+        urls += super().get_urls()
         for url in urls:
             url.callback = self._explain_outage(url.callback)
         return urls

@@ -95,28 +95,31 @@ class IdempotentModelAdmin(_ModelAdmin):
         def check_replay(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
             # The admin of django-polymorphic for a parent model calls that of the child.
             is_inner = getattr(request, "idempotent_admin", False)
+            handler = view if is_inner else protected
             request.idempotent_admin = True  # type: ignore[attr-defined]
             try:
-                response: HttpResponse = (view if is_inner else protected)(request, *args, **kwargs)
+                response: HttpResponse = handler(request, *args, **kwargs)
             finally:
                 request.idempotent_admin = is_inner  # type: ignore[attr-defined]
             if "Idempotent-Replayed" in response:
                 object_id = args[0] if args else kwargs.get("object_id")
                 if not self._may_send(request, action, object_id):  # The view asks, and has not run.
                     raise PermissionDenied
-                # If the object was gone, the view has saved nothing, and sends people to the index.
-                index = reverse("admin:index", current_app=self.admin_site.name)
-                was_gone = action == "change" and response.get("Location") == index
-                if "Location" in response and not was_gone:
-                    # The browser may have dropped the first response, and its message, which may have been an error.
-                    text = gettext(
-                        "The form was sent more than once, and processed the first time only. Check the %(name)s."
-                    )
-                    self.message_user(request, text % {"name": self.opts.verbose_name}, messages.WARNING)
+                self._warn_of_replay(request, response, action)
             return response
 
         check_replay.idempotency_identity = self  # type: ignore[attr-defined]  # Or W026 would warn of the endpoint.
         return check_replay
+
+    def _warn_of_replay(self, request: HttpRequest, response: HttpResponse, action: str) -> None:
+        """The browser may have dropped the first response, and its message, which may have been an error."""
+        if "Location" not in response:
+            return
+        index = reverse("admin:index", current_app=self.admin_site.name)
+        if action == "change" and response["Location"] == index:
+            return  # The object was gone, so the view has saved nothing.
+        text = gettext("The form was sent more than once, and processed the first time only. Check the %(name)s.")
+        self.message_user(request, text % {"name": self.opts.verbose_name}, messages.WARNING)
 
     def _may_send(self, request: HttpRequest, action: str, object_id: str | None) -> bool:
         if action == "add":

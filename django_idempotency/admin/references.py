@@ -37,6 +37,17 @@ class Reference:
     url: str = ""
 
 
+@dataclass(frozen=True)
+class _Candidate:
+    """A value in a record that may be an id."""
+
+    value: str
+    model_name: str = ""
+    """A guess of the model whose primary key it is."""
+    label: str | None = None
+    """Set if the record calls the value an id. It is then shown even if no row has it."""
+
+
 def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Reference]:
     """Return ``charge ch_1`` if a step recorded it as an id, and ``card payment 42`` with its page in the admin.
 
@@ -44,13 +55,15 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
     """
     caller = _find_caller(key, site, request)
     found: dict[str, Reference] = {}
-    for name, value, is_id, is_ours in _read_ids(key):
-        reference = _find_row(key, site, request, name if is_ours else "", value)
-        if reference is None and is_id:
-            reference = Reference(name.replace("_", " "), value)
+    for candidate in (*_read_steps(key), *_read_answer(key)):
+        reference = _find_row(key, site, request, candidate.model_name, candidate.value)
+        if reference is None and candidate.label is not None:
+            reference = Reference(candidate.label, candidate.value)
         if reference is not None:
-            found.setdefault(value, reference)
-    return [*([caller] if caller else []), *found.values()]
+            found.setdefault(candidate.value, reference)
+    if caller is None:
+        return list(found.values())
+    return [caller, *found.values()]
 
 
 def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference | None:
@@ -60,35 +73,48 @@ def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference |
     return None
 
 
-def _read_ids(key: Any) -> Iterator[tuple[str, str, bool, bool]]:
-    """Yield a name, a value, whether the record calls it an id, and whether it is ours, and not of another system."""
+def _read_steps(key: Any) -> Iterator[_Candidate]:
     for step in steps_of(key):
-        name, result = str(step.get("name")), step.get("result")
-        is_ours = step.get("kind") != StepKind.CALL.value
-        if isinstance(result, dict):
-            for field, value in result.items():
-                if (field == "id" or field.endswith("_id")) and _may_be_id(value):
-                    yield name if field == "id" else field.removesuffix("_id"), str(value), True, is_ours
-        elif _may_be_id(result):
-            yield name, str(result), False, is_ours
-    for name, value in _read_answer(key):
-        yield name, value, False, True
+        result = step.get("result")
+        for name, value in _name_ids(str(step.get("name")), result):
+            if not _may_be_id(value):
+                continue
+            # A call returns the ids of another system, and not those of our models.
+            model_name = "" if step.get("kind") == StepKind.CALL.value else name
+            if isinstance(result, dict):
+                yield _Candidate(str(value), model_name, label=name.replace("_", " "))
+            else:
+                yield _Candidate(str(value), model_name)
 
 
-def _read_answer(key: Any) -> Iterator[tuple[str, str]]:
-    """Yield the ids in the header ``Location`` and in the body of an answer, each after a guess of its model."""
+def _name_ids(step_name: str, result: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the fields of a result that are called ids, or else the whole result, each after what it identifies."""
+    if not isinstance(result, dict):
+        yield step_name, result
+        return
+    for field, value in result.items():
+        if field == "id":
+            yield step_name, value
+        elif field.endswith("_id"):
+            yield field.removesuffix("_id"), value
+
+
+def _read_answer(key: Any) -> Iterator[_Candidate]:
+    """Yield the ids in the header ``Location`` and in the body of an answer."""
     response = response_of(key)
     for header, value in response.headers:
         if header.lower() == "location" and key.response_status < 300:  # A redirect may lead to a row of any kind.
             with suppress(ValueError):  # The view may have sent what a client wrote.
-                # No guess: a number in a URL may be another field than the primary key.
-                yield "", urlsplit(value).path.rstrip("/").rpartition("/")[2]
+                path = urlsplit(value).path.rstrip("/")
+                # No guess of the model: a number in a URL may be another field than the primary key.
+                yield _Candidate(path.rpartition("/")[2])
     if response.body is not None:
         with suppress(ValueError, RecursionError):  # It may be packed by a codec.
             document = json.loads(response.body)
             if isinstance(document, dict) and _may_be_id(document.get("id")):
                 # An action "refund" may answer with its order. Its description, "Order, refund", names no model.
-                yield describe_request(key).lower() if key.response_status == 201 else "", str(document["id"])
+                model_name = describe_request(key).lower() if key.response_status == 201 else ""
+                yield _Candidate(str(document["id"]), model_name)
 
 
 def _may_be_id(value: Any) -> bool:
@@ -101,18 +127,31 @@ def _find_row(key: Any, site: AdminSite, request: HttpRequest, name: str, value:
     The request has written to the database of its key. In another one, or in another schema, the same number is
     another row.
     """
-    definition = registry.get(key.operation or "")
-    code = definition.function.__module__ if definition else endpoint_of(key.scope).partition(":")[0]
-    app = apps.get_containing_app_config(code)
-    for model in app.get_models() if app else ():
+    for model in _find_models(key):
         meta = model._meta
         is_named = re.sub(r"[ _]", "", name) == meta.model_name and not have_tenants_schemas()
-        may_be_it = is_named or isinstance(meta.pk, UUIDField)
+        if not is_named and not isinstance(meta.pk, UUIDField):
+            continue
         databases = (router.db_for_read(model), router.db_for_write(model))  # The first one may be a replica.
-        is_there = may_be_it and key._state.db in databases
-        if is_there and (found := _open_row(site, request, model, value)):
-            return found
+        if key._state.db not in databases:
+            continue
+        reference = _open_row(site, request, model, value)
+        if reference is not None:
+            return reference
     return None
+
+
+def _find_models(key: Any) -> list[Any]:
+    """Return the models of the app that has the operation or the view of this key."""
+    definition = registry.get(key.operation or "")
+    if definition is None:
+        view, _colon, _method = endpoint_of(key.scope).partition(":")
+        app = apps.get_containing_app_config(view)
+    else:
+        app = apps.get_containing_app_config(definition.function.__module__)
+    if app is None:
+        return []
+    return list(app.get_models())
 
 
 def _open_row(

@@ -104,7 +104,8 @@ def summarize(key: Any) -> Summary:
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]
     response = response_of(key)
-    status, headers = response.status, {name.lower(): value for name, value in response.headers}
+    status = response.status
+    headers = {name.lower(): value for name, value in response.headers}
     if 300 <= status < 400 or "x-inertia-location" in headers:  # Inertia redirects with 409.
         return _REDIRECTED
     if status >= 400:
@@ -126,7 +127,11 @@ def _is_page(response: RecordedResponse, headers: dict[str, str]) -> bool:
 
 def tell_story(key: Any) -> list[tuple[str, str]]:
     """Return times and events, the first one first. A phase has no time of its own."""
-    return [("" if when is None else format_time(when), what) for when, what in _find_events(key)]
+    story = []
+    for when, what in _find_events(key):
+        time = "" if when is None else format_time(when)
+        story.append((time, what))
+    return story
 
 
 def tell_decisions(request: HttpRequest, ids: Iterable[UUID]) -> list[tuple[str, str]]:
@@ -138,8 +143,9 @@ def tell_decisions(request: HttpRequest, ids: Iterable[UUID]) -> list[tuple[str,
 
 def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
     yield key.claimed_at, pgettext("idempotency", "Received")
-    if key.attempts > 1:
-        yield None, ngettext("Taken over %d time", "Taken over %d times", key.attempts - 1) % (key.attempts - 1)
+    takeovers = key.attempts - 1
+    if takeovers > 0:
+        yield None, ngettext("Taken over %d time", "Taken over %d times", takeovers) % takeovers
     for step in key.steps or ():
         yield _describe_step(step)
     yield from sorted(_find_later_events(key))
@@ -162,8 +168,9 @@ def _find_decisions(ids: Iterable[UUID]) -> Iterator[tuple[datetime, str]]:
 def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
     name = str(step.get("name")).replace("_", " ")
     if step.get("kind") != StepKind.CALL.value:
-        text = _("Done here: %s") if step.get("done", True) else _("Done here, and lost by the database: %s")
-        return None, text % name
+        if step.get("done", True):
+            return None, _("Done here: %s") % name
+        return None, _("Done here, and lost by the database: %s") % name
     if step.get("declined"):
         text = _("Called %(system)s (%(step)s): declined")
     elif was_never_executed(step):
@@ -172,11 +179,14 @@ def _describe_step(step: dict[str, Any]) -> tuple[datetime | None, str]:
         text = _("Called %(system)s (%(step)s): answered")
     else:
         text = _("Called %(system)s (%(step)s): no answer")
-    started_at, sends = step.get("started_at"), step.get("sends") or 1
+    sends = step.get("sends") or 1
     if sends > 1:
         name = ngettext("%(name)s, sent %(n)d time", "%(name)s, sent %(n)d times", sends) % {"name": name, "n": sends}
     names = {"system": step.get("system") or _("another system"), "step": name}
-    return started_at and datetime.fromtimestamp(started_at, tz=timezones.utc), text % names
+    started_at = None
+    if step.get("started_at"):
+        started_at = datetime.fromtimestamp(step["started_at"], tz=timezones.utc)
+    return started_at, text % names
 
 
 def describe_status(status: int) -> str:
@@ -186,9 +196,11 @@ def describe_status(status: int) -> str:
 
 def describe_told(key: Any) -> str:
     """Return what the customer got as an answer so far."""
-    if key.response_status is not None:
-        status = describe_status(key.response_status)
-        if key.attempts > 1:  # A sweeper, a retry or a person has found it out later.
-            return _("%s, if they have asked again since") % status
-        return status if key.response_body is None else _("%s, and the same for each retry") % status
-    return _("No result yet.")
+    if key.response_status is None:
+        return _("No result yet.")
+    status = describe_status(key.response_status)
+    if key.attempts > 1:  # A sweeper, a retry or a person has found it out later.
+        return _("%s, if they have asked again since") % status
+    if key.response_body is None:
+        return status
+    return _("%s, and the same for each retry") % status

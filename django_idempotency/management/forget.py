@@ -95,8 +95,10 @@ def _find_similar(alias: str, scope: str) -> Iterator[str]:
                 yield stored
             elif stored.lower().startswith(f"{caller.lower()}/"):
                 yield f"{stored[: len(caller)]}/*"
+            elif typed.endswith("/*"):
+                yield stored.partition(" ")[0] + "/*"
             else:
-                yield stored.partition(" ")[0] + "/*" * typed.endswith("/*")
+                yield stored.partition(" ")[0]
 
 
 def _describe(report: ForgetReport, dry_run: bool) -> Iterator[str]:

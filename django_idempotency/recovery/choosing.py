@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 
-# Places among the due claims of a system.
+# A place says where to take the next of a system's due claims: at one of these ends, or at a fraction between them.
 OLDEST = 0.0
 NEWEST = 1.0
 

@@ -100,11 +100,13 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
     if status not in STATUSES:
         raise ValueError(f"The status of a recorded response must be in {STATUSES}, not {status}.")
     document = as_document(data, "the body")
-    store, durable = store_for(alias), not within_test_case(connections[alias])
+    store = store_for(alias)
+    durable = not within_test_case(connections[alias])
     with _deciding(store, seen, note):
         record = _take_over(store, seen)
         claim = build_claim(store, record)
-        claim.seal(pack_response(as_response(status, document), claim.policy, definition_of(record)), durable=durable)
+        response = pack_response(as_response(status, document), claim.policy, definition_of(record))
+        claim.seal(response, durable=durable)
     logger.warning("%s is resolved by a person, with %d.", seen.id, status)
     report_record(RequestOutcome.RESOLVED, store, record)
 

@@ -57,25 +57,35 @@ def describe_steps(key: IdempotencyKey) -> Iterator[str]:
     # Read from the JSON as it is stored, because another version of the package may have written it.
     for step in key.steps or ():
         name = str(step.get("name"))
-        if step.get("kind") != StepKind.CALL.value:
-            yield (_("%s: done") if step.get("done", True) else _("%s: lost by the database")) % name
-            continue
-        if step.get("declined"):
-            outcome = pgettext("idempotency", "declined")
-        elif was_never_executed(step):
-            outcome = _("not executed yet")
+        if step.get("kind") == StepKind.CALL.value:
+            yield _describe_call(name, step)
+        elif step.get("done", True):
+            yield _("%s: done") % name
         else:
-            outcome = pgettext("idempotency", "answered") if has_answered(step) else _("no answer")
-        parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]
-        if system := step.get("system"):
-            parts.append(_("system: %s") % system)
-        if sends := step.get("sends"):
-            parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)
-        if started_at := step.get("started_at"):
-            parts.append(_("first on %s") % format_time(datetime.fromtimestamp(started_at, tz=timezones.utc)))
-        if derived := step.get("key"):
-            parts.append(_("under the key %s") % derived)
-        yield ", ".join(parts)
+            yield _("%s: lost by the database") % name
+
+
+def _describe_call(name: str, step: dict[str, Any]) -> str:
+    if step.get("declined"):
+        outcome = pgettext("idempotency", "declined")
+    elif was_never_executed(step):
+        outcome = _("not executed yet")
+    elif has_answered(step):
+        outcome = pgettext("idempotency", "answered")
+    else:
+        outcome = _("no answer")
+    parts = [_("%(name)s: %(outcome)s") % {"name": name, "outcome": outcome}]
+    if step.get("system"):
+        parts.append(_("system: %s") % step["system"])
+    if step.get("sends"):
+        sends = step["sends"]
+        parts.append(ngettext("sent %d time", "sent %d times", sends) % sends)
+    if step.get("started_at"):
+        started_at = datetime.fromtimestamp(step["started_at"], tz=timezones.utc)
+        parts.append(_("first on %s") % format_time(started_at))
+    if step.get("key"):
+        parts.append(_("under the key %s") % step["key"])
+    return ", ".join(parts)
 
 
 def describe_scope(key: IdempotencyKey) -> str:
@@ -94,31 +104,56 @@ def describe_caller(key: IdempotencyKey) -> str:
         model = apps.get_model(kind)
     except (LookupError, ValueError):
         return _shorten(caller)
+    name = model._meta.verbose_name  # noqa: SLF001 - documented
+    if hasattr(model, "USERNAME_FIELD"):
+        return f"{name} {_shorten_credential(number)}"
     # The row of an API key may stand in for a user, and its primary key may be the secret.
-    user, mark, credential = number.partition("/" if "/" in number.partition(":")[0] else ":")
-    shown = f"{user}{mark}{_shorten(credential)}" if hasattr(model, "USERNAME_FIELD") else Truncator(number).chars(9)
-    return f"{model._meta.verbose_name} {shown}"  # noqa: SLF001 - documented
+    return f"{name} {Truncator(number).chars(9)}"
+
+
+def _shorten_credential(identifier: str) -> str:
+    """Keep the id of a user, and shorten what follows the first slash or colon."""
+    parts = re.split(r"([/:])", identifier, maxsplit=1)
+    if len(parts) == 1:
+        return identifier
+    user, separator, credential = parts
+    return f"{user}{separator}{_shorten(credential)}"
 
 
 def _shorten(identifier: str) -> str:
     kind, colon, value = identifier.partition(":")
-    return f"{Truncator(kind).chars(13)}:{Truncator(value).chars(9)}" if colon else Truncator(identifier).chars(9)
+    if not colon:
+        return Truncator(identifier).chars(9)
+    return f"{Truncator(kind).chars(13)}:{Truncator(value).chars(9)}"
 
 
 def describe_request(key: IdempotencyKey) -> str:
     """Return ``Card payment`` for the operation ``payments.card_payment``, and for
     ``payments.views.CardPaymentViewSet:create:POST``."""
-    view, *action = endpoint_of(key.scope).split(":")[:-1] or [""]
-    name = re.sub(r"(API)?View(Set)?$", "", (key.operation or view).rpartition(".")[2])
-    parts = [name] if key.operation or action in ([], ["create"]) else [name, *action]
-    words = (re.sub(r"(?<=[a-z0-9])(?=[A-Z])|_", " ", part).lower() for part in parts)
-    return capfirst(", ".join(words))
+    if key.operation:
+        path = key.operation
+        actions: list[str] = []
+    else:
+        without_method = endpoint_of(key.scope).rpartition(":")[0]
+        path, *actions = without_method.split(":")
+    name = path.rpartition(".")[2]
+    parts = [re.sub(r"(API)?View(Set)?$", "", name)]
+    if actions != ["create"]:
+        parts += actions
+    return capfirst(", ".join(_split_words(part) for part in parts))
+
+
+def _split_words(name: str) -> str:
+    """Return ``card payment`` for ``CardPayment`` and ``card_payment``."""
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|_", " ", name).lower()
 
 
 def describe_next_sweep(key: Any) -> str:
     if find_state(key) == "needs review":
         return _("none: the key needs review")
-    return _("when the claim is stale") if key.sweep_after is None else format_time(key.sweep_after)
+    if key.sweep_after is None:
+        return _("when the claim is stale")
+    return format_time(key.sweep_after)
 
 
 def find_state(key: Any) -> str:
@@ -134,7 +169,9 @@ def find_state(key: Any) -> str:
 def describe_lease(key: Any) -> str:
     """:param key: a claim in flight, as a row of ``storage.ages.with_ages``."""
     left: timedelta = key.lease_left
-    return format_duration(left) if left > timedelta(0) else _("expired %s ago") % format_duration(-left)
+    if left > timedelta(0):
+        return format_duration(left)
+    return _("expired %s ago") % format_duration(-left)
 
 
 def format_duration(duration: timedelta) -> str:
@@ -150,7 +187,9 @@ def format_duration(duration: timedelta) -> str:
 
 
 def format_time(when: datetime) -> str:
-    return date_format(timezone.localtime(when) if timezone.is_aware(when) else when, "DATETIME_FORMAT")
+    if timezone.is_aware(when):
+        when = timezone.localtime(when)
+    return date_format(when, "DATETIME_FORMAT")
 
 
 def explain_refusal(reason: Refusal) -> str:

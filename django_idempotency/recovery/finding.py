@@ -82,10 +82,7 @@ class Search:
         :param track: yields the chunks that it is given, and can report the progress.
         """
         found = self.find_at_once()
-        is_owner_known = self.scope is not None or (self.callers and found)
-        if (self.keys and is_owner_known) or any(
-            record.pk in self._typed_ids() or record.pk in self._ids_with_call for record in found
-        ):
+        if self._is_complete(found):
             return found
         for chunk in track(chunks.split(connections[self.alias])):
             sealed = self._read_in_time(self._with_key(chunk))
@@ -94,6 +91,14 @@ class Search:
                 break
             found = self._latest([*found, *sealed])
         return found
+
+    def _is_complete(self, found: list[Any]) -> bool:
+        """Return whether the search by ids has made it needless to read all sealed records."""
+        if self.keys and self.scope is not None:
+            return True
+        if self.keys and self.callers and found:
+            return True
+        return any(record.pk in self._typed_ids() or record.pk in self._ids_with_call for record in found)
 
     def _typed_ids(self) -> set[UUID]:
         return set(filter(None, map(as_id, self.keys)))
@@ -111,16 +116,13 @@ class Search:
 
     def _search_steps(self, derived_keys: set[str]) -> set[UUID]:
         """Read the claims until one has such a key, or the time is over. Only open calls are in an index."""
-        namespace = current().DERIVED_KEY_NAMESPACE or None
         claims = claims_in_flight(self.alias).order_by("id").values_list("id", "scope", "key", "steps")
         rest = claims
         while True:
             chunk = list(rest[:_CLAIMS_AT_ONCE])
             for pk, scope, key, steps in chunk:
-                for step in steps or ():
-                    derived_key = step.get("key") or derive_key(scope, key, str(step.get("name")), namespace=namespace)
-                    if derived_key in derived_keys:
-                        return {pk}
+                if derived_keys.intersection(_list_derived_keys(scope, key, steps)):
+                    return {pk}
             if len(chunk) < _CLAIMS_AT_ONCE:
                 return set()
             if self.deadline is not None and time.monotonic() > self.deadline:
@@ -161,10 +163,25 @@ class Search:
         return ordered[-self.most :] if self.most else ordered
 
 
+def _list_derived_keys(scope: str, key: str, steps: Any) -> list[str]:
+    namespace = current().DERIVED_KEY_NAMESPACE or None
+    derived_keys = []
+    for step in steps or ():
+        if step.get("key"):
+            derived_keys.append(step["key"])
+        else:  # Only a call stores its key.
+            derived_keys.append(derive_key(scope, key, str(step.get("name")), namespace=namespace))
+    return derived_keys
+
+
 def spell_customer(text: str) -> list[str]:
     """Return the text as it is and tidied. Each may name a user, or be a principal such as ``company:7``."""
     exact = text.replace("\0", "").strip()  # PostgreSQL takes no NUL.
-    return list(dict.fromkeys(filter(None, (exact, tidy(exact)))))
+    spellings = []
+    for spelling in (exact, tidy(exact)):
+        if spelling and spelling not in spellings:
+            spellings.append(spelling)
+    return spellings
 
 
 def find_users(spellings: Iterable[str]) -> dict[str, Any]:
@@ -180,13 +197,21 @@ def find_users(spellings: Iterable[str]) -> dict[str, Any]:
             # The admin itself writes "user 5".
             query |= Q(pk=meta.pk.to_python(text.removeprefix(f"{meta.verbose_name} ")))
     users = model._default_manager.filter(query)[:_MOST_USERS]  # noqa: SLF001 - documented
-    return {name: user for user in users if (name := name_user(user))}
+    by_principal = {}
+    for user in users:
+        principal = name_user(user)
+        if principal:
+            by_principal[principal] = user
+    return by_principal
 
 
 def possible_ids(principals: Iterable[str], endpoints: Iterable[str], keys: Sequence[str]) -> list[UUID]:
     """Return the ids that a key has if one of these callers has sent it to one of these endpoints."""
-    scopes = product(map(escape_principal, principals), endpoints)
-    return [record_id(f"{caller} {endpoint}", key) for caller, endpoint in scopes for key in keys]
+    ids = []
+    for principal, endpoint, key in product(principals, endpoints, keys):
+        scope = f"{escape_principal(principal)} {endpoint}"
+        ids.append(record_id(scope, key))
+    return ids
 
 
 def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[Any]:

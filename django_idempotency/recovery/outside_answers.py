@@ -57,7 +57,8 @@ def answer_call(
     key = as_id(str(derived_key))
     if key is None:
         return False
-    for alias in [using] if using else current().DATABASES:
+    aliases = [using] if using else current().DATABASES
+    for alias in aliases:
         for record_id in find_by_open_call(alias, key):
             if _answer(store_for(alias), record_id, str(key), outcome, only_if):
                 return True
@@ -77,9 +78,7 @@ def _answer(
         is_running = seen.held_reason is None and (seen.lease_left or 0.0) > 0
         token = token_after_answer(seen.owner_token) if is_running else uuid4()
         with transaction.atomic(using=store.alias):
-            # Read again once the row is locked: the owner may have recorded its own answer meanwhile.
-            owned = store.find(record_id) if store.hand_over(record_id, seen.owner_token, token) else None
-            answered = None if owned is None else record_answer(store, owned, key, outcome)
+            answered = _take_over_and_answer(store, seen, token, key, outcome)
             if answered is None:
                 transaction.set_rollback(True, using=store.alias)
                 continue
@@ -89,14 +88,30 @@ def _answer(
     raise InProgress
 
 
+def _take_over_and_answer(store: Store, seen: Record, token: UUID, key: str, outcome: Happened) -> Record | None:
+    """Return None if the claim has changed since it was seen."""
+    if not store.hand_over(seen.id, seen.owner_token, token):
+        return None
+    # Read again now that the row is locked: the owner may have recorded its own answer meanwhile.
+    owned = store.find(seen.id)
+    if owned is None:
+        return None
+    return record_answer(store, owned, key, outcome)
+
+
 def _awaits(record: Record, key: str) -> bool:
-    call = record.progress.awaited_call if record.progress else None
+    if record.progress is None:
+        return False
+    call = record.progress.awaited_call
     return call is not None and call.key == key
 
 
 def record_answer(store: Store, record: Record, key: str, outcome: Happened) -> Record | None:
     """Write the answer to a claim that the open transaction has taken over. Return None if it awaits no such call."""
-    if record.progress is None or (call := record.progress.awaited_call) is None or call.key != key:
+    if record.progress is None:
+        return None
+    call = record.progress.awaited_call
+    if call is None or call.key != key:
         return None
     result = as_stored(outcome.result, f"the answer to the call {call.name!r}")
     progress = record.progress.with_step(call.with_answer(result, declined=outcome.declined))

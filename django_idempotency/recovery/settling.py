@@ -22,7 +22,7 @@ from ..core.causes import Cause, Reason, read_reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.open_calls import time_until_overdue
 from ..core.operations import Definition, UnknownCode
-from ..core.policy import IdempotencyPolicy
+from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse
@@ -41,8 +41,9 @@ from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")
 
+_HOUR = 3600.0
 _FIRST_PAUSE = 30.0
-_HOUR = _LONGEST_PAUSE = 3600.0
+_LONGEST_PAUSE = _HOUR
 
 # So many sweeps of one claim take about that long, with the pauses between them.
 _SWEEPS_IN_AN_HOUR = 8
@@ -119,15 +120,18 @@ def _hold_unread(store: Store, token: UUID, error: Exception) -> SweptClaim | No
 
 def sweep_claim(store: Store, record: Record) -> SweptClaim:
     """Find out what became of a claim that this process has taken over."""
-    claim, definition = build_claim(store, record), definition_of(record)
-    reason, failure = "", None
+    claim = build_claim(store, record)
+    definition = definition_of(record)
+    reason = ""
+    failure = None
     try:
         _expect_to_be_killed(store, claim, record, definition)
         outcome = _resolve(claim, record, definition)
     except Exception as error:
         failure = error
         if claim.sealed is None:
-            outcome, reason = _hold(claim, record, definition, error), claim.explain(error)
+            outcome = _hold(claim, record, definition, error)
+            reason = claim.explain(error)
         else:
             logger.exception("%s is finished; what its operation did afterwards failed.", record.id)
             outcome = SweepOutcome.FINISHED
@@ -161,8 +165,10 @@ def _find_reply(claim: PhasedClaim, record: Record, error: Exception | None) -> 
 
 def _has_given_up(claim: PhasedClaim, record: Record) -> bool:
     """Return whether the open call has counted as declined without another attempt."""
-    before = record.progress.awaited_call if record.progress else None
-    if before is None or claim.progress is None or not before.was_never_executed:
+    if record.progress is None or claim.progress is None:
+        return False
+    before = record.progress.awaited_call
+    if before is None or not before.was_never_executed:
         return False
     after = claim.progress.step(before.name)
     return after is not None and after.sends == before.sends
@@ -216,8 +222,7 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     if isinstance(claim.doubt, UnexecutedCall) and not isinstance(error, NeedsReview):
         claim.back_off(claim.doubt)
         return SweepOutcome.POSTPONED
-    # Attempts that were not executed follow each other quickly, and say nothing about how long this failure lasts.
-    sweeps = max(1, record.sweeps - (record.progress.not_executed if record.progress else 0))
+    sweeps = _count_failed_sweeps(record)
     time_left = _find_time_left(claim, definition)
     reason = claim.explain(error)
     if isinstance(error, NeedsReview) or _has_lasted(record, reason, sweeps) or time_left <= 0:
@@ -230,6 +235,14 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
         claim.end_lease_in(pause)  # A pause can be ended early, and does not keep a retry away.
     claim.hold(reason, sweep_after=pause, cause=unexpected)
     return SweepOutcome.POSTPONED
+
+
+def _count_failed_sweeps(record: Record) -> int:
+    sweeps = record.sweeps
+    if record.progress:
+        # Attempts that were not executed follow each other quickly, and say nothing about how long this failure lasts.
+        sweeps -= record.progress.not_executed
+    return max(1, sweeps)
 
 
 def _has_lasted(record: Record, reason: Reason, sweeps: int) -> bool:
@@ -246,13 +259,16 @@ def _has_lasted(record: Record, reason: Reason, sweeps: int) -> bool:
 
 
 def _pause_after(sweeps: int) -> float:
-    return min(_LONGEST_PAUSE, _FIRST_PAUSE * 2.0 ** min(sweeps - 1, 10))
+    doublings = min(sweeps - 1, 10)  # Without a bound, the power would overflow.
+    return min(_LONGEST_PAUSE, _FIRST_PAUSE * 2.0**doublings)
 
 
 def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
     """Return the seconds until the call without an answer is overdue. A person needs the time after that."""
-    open_call = claim.progress.open_call if claim.progress else None
-    if definition is None or open_call is None or open_call.system not in definition.systems:
+    if definition is None or claim.progress is None:
+        return inf
+    open_call = claim.progress.open_call
+    if open_call is None or open_call.system not in definition.systems:
         return inf
     try:
         now = repeat_if_broken(connections[claim.store.alias], claim.store.now)
@@ -292,14 +308,7 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
 
 def build_claim(store: Store, record: Record) -> PhasedClaim:
     """Return a claim that this process has taken over, with the terms of its operation and its view."""
-    definition = definition_of(record)
-    # Without an operation, nobody knows the policy here. The record must not expire before that of the view would.
-    unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)
-    policy = current().resolve(definition.policy if definition else unknown)
-    if record.progress and (terms := record.progress.terms):
-        own_codec = definition.policy.body_codec if definition else None
-        codec = (find_view_codec(record.scope) or own_codec) if "body_codec" in terms else None
-        policy = restore_terms(policy, terms, codec)
+    policy = _restore_policy(record)
     row = ClaimRow(
         id=record.id,
         scope=record.scope,
@@ -313,5 +322,21 @@ def build_claim(store: Store, record: Record) -> PhasedClaim:
         max_wait=policy.max_wait.total_seconds(),
     )
     claim = PhasedClaim(store, row, policy, RequestTransactions())
-    claim.taken_over, claim.progress = record, record.progress
+    claim.taken_over = record
+    claim.progress = record.progress
     return claim
+
+
+def _restore_policy(record: Record) -> ResolvedPolicy:
+    """Return the policy of the operation, with what the record has kept of the policy of its view."""
+    definition = definition_of(record)
+    # Without an operation, nobody knows the policy here. The record must not expire before that of the view would.
+    unknown = IdempotencyPolicy(retention=current().MAX_RETENTION)
+    declared = definition.policy if definition else unknown
+    policy = current().resolve(declared)
+    if record.progress is None or not record.progress.terms:
+        return policy
+    codec = None
+    if "body_codec" in record.progress.terms:
+        codec = find_view_codec(record.scope) or declared.body_codec
+    return restore_terms(policy, record.progress.terms, codec)

@@ -119,19 +119,22 @@ class Sweep:
         for system in backlog.find_paused_systems(self.alias):
             pauses.probe(self.alias, system)
         last_sent = time.monotonic()
-        gap = _LOOK_EVERY
+        turn_of_claims = _LOOK_EVERY
         for swept in self.settle_claims():
             yield swept
             now = time.monotonic()
-            if now - last_sent >= gap and not self.should_stop():
+            spent_on_claims = now - last_sent
+            if spent_on_claims >= turn_of_claims and not self.should_stop():
                 # The outbox may take as long as the claims have. If a broker hangs, they get that time back.
-                self._send_tasks(until=now + (now - last_sent))
+                self._send_tasks(until=now + spent_on_claims)
                 last_sent = time.monotonic()
-                gap = max(_LOOK_EVERY, last_sent - now)
+                spent_on_tasks = last_sent - now
+                turn_of_claims = max(_LOOK_EVERY, spent_on_tasks)
 
     def send_last_tasks(self) -> None:
         """Use the rest of the time for the outbox."""
-        if self._send_tasks(until=self._deadline) and time.monotonic() >= self._deadline:
+        counted = self._send_tasks(until=self._deadline)
+        if counted and time.monotonic() >= self._deadline:
             self.is_out_of_time = True
 
     def _send_tasks(self, *, until: float) -> Counter[str]:
@@ -175,12 +178,13 @@ class Sweep:
     def _settle_one(self, system: SystemState) -> SweptClaim | None:
         began = time.monotonic()
         swept = _settle_next(self.alias, system.name, system.place)
-        if swept is not None:
-            system.note(swept.reply, retry_after=swept.retry_after, began=began, now=time.monotonic())
-            if swept.reply is SystemReply.ANSWERED:
-                self._start_helpers(system)
-            elif swept.retry_after:  # The system is up, so another claim may get through after that time.
-                pauses.probe(self.alias, system.name)
+        if swept is None:
+            return None
+        system.note(swept.reply, retry_after=swept.retry_after, began=began, now=time.monotonic())
+        if swept.reply is SystemReply.ANSWERED:
+            self._start_helpers(system)
+        elif swept.retry_after:  # The system is up, so another claim may get through after that time.
+            pauses.probe(self.alias, system.name)
         return swept
 
     def _start_helpers(self, system: SystemState) -> None:

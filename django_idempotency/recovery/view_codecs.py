@@ -13,6 +13,12 @@ from ..discovery.views import views_in_use
 def find_view_codec(scope: str) -> BodyCodec | None:
     """Return the codec that the view of this scope declares in ROOT_URLCONF, if there is exactly one."""
     name, _, method = unquote(endpoint_of(scope)).rpartition(":")
-    views = [each for each in protections_of(views_in_use()) if (name, method) in each.endpoints]
-    codecs: list[BodyCodec | None] = [getattr(each.policy, "body_codec", None) for each in views]
-    return codecs[0] if codecs and all(each == codecs[0] for each in codecs) else None
+    codecs: list[BodyCodec | None] = []
+    for protection in protections_of(views_in_use()):
+        if (name, method) in protection.endpoints:
+            codec = getattr(protection.policy, "body_codec", None)
+            if codec not in codecs:
+                codecs.append(codec)
+    if len(codecs) != 1:
+        return None
+    return codecs[0]

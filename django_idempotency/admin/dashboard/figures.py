@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from functools import partial
-from itertools import compress
 from operator import itemgetter
 from typing import Any
 
@@ -43,7 +42,8 @@ def draw_endpoint(number: int, series: Series, begins: Sequence[str], claims: Cl
     chart = partial(draw_chart, number=number, begins=begins)
     requests = sum(series.requests)
     oldest = format_duration(claims.oldest) if claims else _("nothing in flight")
-    conflicts, mismatches = format_number(sum(series.conflicts)), format_number(sum(series.mismatches))
+    conflicts = format_number(sum(series.conflicts))
+    mismatches = format_number(sum(series.mismatches))
     return {
         "name": series.endpoint,
         "number": requests,  # to choose the plural by
@@ -93,52 +93,85 @@ def _describe(values: Sequence[float | None], begins: Sequence[str], form: Calla
 
 
 def _endpoint_rows(series: Series, begins: Sequence[str]) -> str:
-    columns = (
-        begins,
-        map(format_number, series.requests),
-        map(format_number, series.replays),
-        map(format_percent, series.rates),
-        map(format_number, series.conflicts),
-        map(format_number, series.mismatches),
-        ("-" if age is None else _format_seconds(age) for age in series.oldest),
-    )
-    has_any = (n or age is not None for n, age in zip(series.requests, series.oldest, strict=True))
-    return _table_rows(compress(zip(*columns, strict=True), has_any))
+    rates = series.rates
+    rows = []
+    for bar, begin in enumerate(begins):
+        age = series.oldest[bar]
+        if not series.requests[bar] and age is None:
+            continue
+        row = (
+            begin,
+            format_number(series.requests[bar]),
+            format_number(series.replays[bar]),
+            format_percent(rates[bar]),
+            format_number(series.conflicts[bar]),
+            format_number(series.mismatches[bar]),
+            "-" if age is None else _format_seconds(age),
+        )
+        rows.append(row)
+    return _table_rows(rows)
 
 
 def draw_partitions(planned: Sequence[PlannedAction], now: datetime) -> dict[str, Any]:
     """Return a picture of the partitions, and a table of name, from, to, size, records and next step."""
     drawn = [(each.partition.interval, each.partition.size) for each in planned if each.partition.interval]
-    largest = max((size for _interval, size in drawn), default=0) or 1
-    due = [each.partition.size for each in planned if each.action is PartitionAction.DROP]
     return {
-        "segments": [
-            {
-                "kind": "expired" if interval.upper <= now else "ahead" if interval.lower > now else "current",
-                "frame": _bar(number, len(drawn), 1, PARTITIONS),
-                "fill": _bar(number, len(drawn), size / largest, PARTITIONS) if size else "",
-                "middle": f"{(number + 0.5) / len(drawn) * PARTITIONS[0]:.1f}",
-                "label": date_format(timezone.localtime(interval.lower), "j M"),
-            }
-            for number, (interval, size) in enumerate(drawn)
-        ],
+        "segments": _draw_segments(drawn, now),
         "now": find_place(now, [interval for interval, _size in drawn]),
-        "description": _("Partitions: %(n)d, with %(size)s. The next pruning drops %(due)d, with %(due_size)s.")
-        % {
-            "n": len(planned),
-            "size": filesizeformat(sum(each.partition.size for each in planned)),
-            "due": len(due),
-            "due_size": filesizeformat(sum(due)),
-        },
+        "description": _describe_partitions(planned),
         "rows": _table_rows(map(_partition_row, planned)),
     }
 
 
+def _draw_segments(partitions: Sequence[tuple[Interval, int]], now: datetime) -> list[dict[str, str]]:
+    """Return a frame for each interval, filled according to its size."""
+    count = len(partitions)
+    largest = max((size for _interval, size in partitions), default=0)
+    segments = []
+    for number, (interval, size) in enumerate(partitions):
+        fill = ""
+        if size:
+            fill = _bar(number, count, size / largest, PARTITIONS)
+        segment = {
+            "kind": _classify_interval(interval, now),
+            "frame": _bar(number, count, 1, PARTITIONS),
+            "fill": fill,
+            "middle": _format_position((number + 0.5) / count),
+            "label": date_format(timezone.localtime(interval.lower), "j M"),
+        }
+        segments.append(segment)
+    return segments
+
+
+def _classify_interval(interval: Interval, now: datetime) -> str:
+    if interval.upper <= now:
+        return "expired"
+    if interval.lower > now:
+        return "ahead"
+    return "current"
+
+
+def _describe_partitions(planned: Sequence[PlannedAction]) -> str:
+    due = [each.partition.size for each in planned if each.action is PartitionAction.DROP]
+    return _("Partitions: %(n)d, with %(size)s. The next pruning drops %(due)d, with %(due_size)s.") % {
+        "n": len(planned),
+        "size": filesizeformat(sum(each.partition.size for each in planned)),
+        "due": len(due),
+        "due_size": filesizeformat(sum(due)),
+    }
+
+
+def _format_position(share: float) -> str:
+    width, _height = PARTITIONS
+    return f"{share * width:.1f}"
+
+
 def find_place(moment: datetime, intervals: Sequence[Interval]) -> str | None:
     """Return the position of a time in the picture of these partitions, or None if none of them covers it."""
-    for number, (lower, upper) in enumerate((each.lower, each.upper) for each in intervals):
-        if lower <= moment < upper:
-            return f"{(number + (moment - lower) / (upper - lower)) / len(intervals) * PARTITIONS[0]:.1f}"
+    for number, interval in enumerate(intervals):
+        if interval.lower <= moment < interval.upper:
+            elapsed = (moment - interval.lower) / (interval.upper - interval.lower)
+            return _format_position((number + elapsed) / len(intervals))
     return None
 
 
@@ -183,18 +216,18 @@ def list_shares(sample: Sequence[tuple[str, int]], total: int | None) -> str:
     sizes: Counter[str] = Counter()
     for endpoint, size in sample:
         sizes[endpoint] += size
-    return _table_rows(
-        (
-            endpoint,
-            format_percent(records[endpoint] / len(sample)),
-            format_percent(size / sizes.total()),
-            _("not known here")
-            if total is None
-            else _("about %s") % filesizeformat(math.ceil(total * size / sizes.total())),
-            filesizeformat(math.ceil(size / records[endpoint])),
-        )
-        for endpoint, size in sorted(sizes.items(), key=lambda each: (-each[1], each[0]))
-    )
+    largest_first = sorted(sizes, key=lambda endpoint: (-sizes[endpoint], endpoint))
+    rows = []
+    for endpoint in largest_first:
+        size = sizes[endpoint]
+        estimate = _("not known here")
+        if total is not None:
+            estimate = _("about %s") % filesizeformat(math.ceil(total * size / sizes.total()))
+        share_of_records = format_percent(records[endpoint] / len(sample))
+        share_of_bytes = format_percent(size / sizes.total())
+        per_record = filesizeformat(math.ceil(size / records[endpoint]))
+        rows.append((endpoint, share_of_records, share_of_bytes, estimate, per_record))
+    return _table_rows(rows)
 
 
 def draw_bars(values: Sequence[float | None], top: float) -> str:
@@ -229,7 +262,9 @@ def format_number(n: float) -> str:
 
 
 def format_percent(part: float | None) -> str:
-    return pgettext("idempotency", "none") if part is None else _("%s %%") % number_format(round(part * 100, 1), 1)
+    if part is None:
+        return pgettext("idempotency", "none")
+    return _("%s %%") % number_format(round(part * 100, 1), 1)
 
 
 def _format_seconds(n: float) -> str:
@@ -238,9 +273,8 @@ def _format_seconds(n: float) -> str:
 
 def _table_rows(rows: Iterable[Sequence[str]]) -> str:
     """Return the rows as HTML. A loop in the template took most of the time of the page."""
-    return mark_safe(  # noqa: S308 - every cell is escaped
-        "\n".join(
-            f'<tr><th scope="row">{escape(first)}</th>{"".join(f"<td>{escape(cell)}</td>" for cell in others)}</tr>'
-            for first, *others in rows
-        )
-    )
+    lines = []
+    for heading, *values in rows:
+        cells = "".join(f"<td>{escape(value)}</td>" for value in values)
+        lines.append(f'<tr><th scope="row">{escape(heading)}</th>{cells}</tr>')
+    return mark_safe("\n".join(lines))  # noqa: S308 - every cell is escaped

@@ -26,7 +26,7 @@ from ...monitoring.trend import find_trend
 from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
 from ...recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
 from ...storage.transaction_state import time_limit
-from ..base import CLAIM_STATES, KeyPages, database_of, databases_of
+from ..base import KeyPages, database_of, databases_of
 from . import data, figures
 from .figures import format_number
 from .series import DEFAULT, RANGES, Range, find_peaks
@@ -63,8 +63,11 @@ class DashboardPages(KeyPages):
 
     def store(self, request: HttpRequest) -> HttpResponse:
         alias = self._open(request)
-        partitions, sample = data.plan_pruning(alias), data.sample_storage(alias)
-        total = None if partitions is None else sum(each.partition.size for each in partitions)
+        partitions = data.plan_pruning(alias)
+        sample = data.sample_storage(alias)
+        total = None
+        if partitions is not None:
+            total = sum(each.partition.size for each in partitions)
         n = len(sample or ())
         context = {
             "title": _("Partitions and storage of idempotency keys"),
@@ -84,33 +87,29 @@ class DashboardPages(KeyPages):
 
     def _describe_attention(self, alias: str, claims: Sequence[ClaimsInFlight]) -> dict[str, Any]:
         """Return what needs somebody, and what resolves itself."""
-        numbers = {state: sum(getattr(each, state) for each in claims) for state in CLAIM_STATES}
-        n = numbers["needs_review"]
+        resolving = []
+        for state in ("held", "stale"):
+            number = sum(getattr(each, state) for each in claims)
+            if number:
+                url = self.address(alias, "changelist", state=state)
+                resolving.append((format_number(number), ON_SCREEN[state], url))
+        n = sum(each.needs_review for each in claims)
         undecided = data.list_undecided(alias, CLAIMS_AT_ONCE) if n else []
         return {
             "needing": ngettext("%s request needs a decision", "%s requests need a decision", n) % format_number(n),
             "oldest": format_duration(undecided[0].age) if undecided else "",
-            "undecided": [
-                (
-                    format_duration(each.age),
-                    describe_request(each),
-                    describe_caller(each),
-                    capfirst(Truncator(each.held_reason or "").chars(90)),
-                    self.address_of(each),
-                )
-                for each in undecided
-            ],
+            "undecided": [self._describe_undecided(key) for key in undecided],
             "undecided_url": self.address(alias, "changelist", state="needs_review") if n > CLAIMS_AT_ONCE else "",
-            "resolving": [
-                (format_number(numbers[state]), ON_SCREEN[state], self.address(alias, "changelist", state=state))
-                for state in ("held", "stale")
-                if numbers[state]
-            ],
+            "resolving": resolving,
             "running": format_number(sum(each.running for each in claims)),
             "running_url": self.address(alias, "changelist"),
             "last_sweep": _describe_last_sweep(alias),
             "faults": data.find_faults(alias),
         }
+
+    def _describe_undecided(self, key: Any) -> tuple[str, ...]:
+        reason = capfirst(Truncator(key.held_reason or "").chars(90))
+        return format_duration(key.age), describe_request(key), describe_caller(key), reason, self.address_of(key)
 
 
 def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, Any]:
@@ -163,7 +162,8 @@ def _describe_requests(
     request: HttpRequest, alias: str, claims: Sequence[ClaimsInFlight], address: Callable[..., str]
 ) -> dict[str, Any]:
     """Return the charts of the time and the endpoint that the query string names."""
-    shown, now = RANGES.get(request.GET.get("range", ""), DEFAULT), datetime.now(timezones.utc)
+    shown = RANGES.get(request.GET.get("range", ""), DEFAULT)
+    now = datetime.now(timezones.utc)
     try:
         found = data.count_requests(alias, shown, now)
     except history.CountsUnavailable:
@@ -171,17 +171,14 @@ def _describe_requests(
     chosen = [each for each in found if each.endpoint == request.GET.get("endpoint")]
     in_flight = {each.endpoint: each for each in claims}
     begins = _label_bars(shown, now.timestamp())
-    stays = {"endpoint": request.GET["endpoint"]} if request.GET.get("endpoint") else {}
+    charts = []
+    for number, series in enumerate(chosen or found[:CHARTS_AT_ONCE], start=1):
+        charts.append(figures.draw_endpoint(number, series, begins, in_flight.get(series.endpoint)))
     return {
-        "endpoints": [
-            figures.draw_endpoint(number, series, begins, in_flight.get(series.endpoint))
-            for number, series in enumerate(chosen or found[:CHARTS_AT_ONCE], 1)
-        ],
+        "endpoints": charts,
         "choices": [(each.endpoint, each in chosen) for each in found],
         "left_out": 0 if chosen else max(0, len(found) - CHARTS_AT_ONCE),
-        "ranges": [
-            (each.title, address("dashboard", range=each.slug, **stays), each is shown) for each in RANGES.values()
-        ],
+        "ranges": _offer_ranges(request, shown, address),
         "range_title": shown.title,
         "range": shown.slug,
         "database": "" if alias == current().DATABASES[0] else alias,
@@ -189,7 +186,20 @@ def _describe_requests(
     }
 
 
+def _offer_ranges(request: HttpRequest, shown: Range, address: Callable[..., str]) -> list[tuple[str, str, bool]]:
+    """Return the title and the link of each range, and whether the page shows it. The links keep the endpoint."""
+    links = []
+    for each in RANGES.values():
+        query = {"range": each.slug}
+        if request.GET.get("endpoint"):
+            query["endpoint"] = request.GET["endpoint"]
+        links.append((each.title, address("dashboard", **query), each is shown))
+    return links
+
+
 def _offer_databases(request: HttpRequest, alias: str) -> list[tuple[str, str, bool]]:
     """Return the name and the link of each database, and whether the page shows it. One is no choice."""
     aliases = databases_of(request)
-    return [(each, f"?{urlencode({'db': each})}", each == alias) for each in aliases] if len(aliases) > 1 else []
+    if len(aliases) == 1:
+        return []
+    return [(each, "?" + urlencode({"db": each}), each == alias) for each in aliases]

@@ -92,6 +92,8 @@ def build_series(
     for bar, endpoint, seconds in readings:
         if 0 <= bar < bars:
             ages[endpoint][bar] = seconds
+    endpoints = {endpoint for endpoint, _outcome in tables}
+    endpoints.update(ages)
     every = [
         Series(
             endpoint,
@@ -101,7 +103,7 @@ def build_series(
             mismatches=tables[endpoint, RequestOutcome.MISMATCH.value],
             oldest=ages[endpoint],
         )
-        for endpoint in {*(endpoint for endpoint, _ in tables), *ages}
+        for endpoint in endpoints
     ]
     return sorted(every, key=lambda each: (-sum(each.requests), each.endpoint))
 
