@@ -1,6 +1,15 @@
-"""A small shop that shows django_idempotency at work, and that the scenario tests run against.
+"""A small shop that shows how to use django_idempotency.
 
-Copy from ``payments/`` (begin with ``views.py`` and ``operations.py``), ``settings.py`` and ``celery.py``.
-``demo/`` runs the shop and makes things go wrong; ``postgres.py``, ``processor.py`` and ``conda_forge.py`` are its
-commands.
+Copy from these:
+
+- ``payments/``: an API for charges and card payments. Begin with ``views.py``, then read ``operations.py``.
+- ``marketplace/``: payments, refunds and transfers through Stripe.
+- ``bookshop/``: Stripe's hosted Checkout, and subscriptions.
+- ``shop_settings.py`` and ``celery.py``: the configuration.
+
+Only the demo and the tests need these:
+
+- ``demo/`` runs the shop and makes it fail. ``postgres.py``, ``processor.py`` and ``conda_forge.py`` are its commands.
+- ``settings.py`` adds a temporary database and the switches of the tests to the shop's settings.
+- ``payments/factories.py`` creates test data.
 """

@@ -1,6 +1,6 @@
 """The Celery app of the example: ``celery -A example_project worker``, and one ``celery -A example_project beat``.
 
-Without CELERY_BROKER_URL there are no workers, and a task runs where it is called.
+The demo needs neither: without CELERY_BROKER_URL, its settings run each task in the process that sends it.
 """
 
 from __future__ import annotations

@@ -14,6 +14,6 @@ def main() -> None:
 
 if __name__ == "__main__":
     if not __package__:
-        # Run by its path, Python looks for modules beside this file; the package is one folder up.
+        # The file was run by its path. Python must look one folder up to find the package.
         sys.path[0] = str(Path(__file__).resolve().parent.parent)
     main()

@@ -5,5 +5,5 @@ from django.core.wsgi import get_wsgi_application
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")
 
-# A site of its own has a web server for the admin's style sheets; the example should look right without one.
+# Serve the admin's static files too. In production, leave that to your web server.
 application = StaticFilesHandler(get_wsgi_application())

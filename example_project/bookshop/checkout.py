@@ -1,7 +1,7 @@
 """The operations that call Stripe.
 
-In your project, name this module ``operations``. Here, every sweeper would then need the extra ``stripe``, so they find
-it through the URLs instead.
+In your project, name this module ``operations``, so that the sweeper imports it by itself. Here it is imported through
+the URLs instead, so that the rest of the example runs without the extra ``stripe``.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from .models import Order, Product
 STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
 
 PRICE = 2000
-"""Of a book, and of a month in the club, in euro cents."""
+"""The price of a book, and of a month in the club, in euro cents."""
 
 
 @operation("bookshop.start_checkout", systems=STRIPE.systems)
@@ -47,7 +47,8 @@ def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
 
 def describe_session(order: str, product: str, order_page: str) -> dict[str, Any]:
     price = {"currency": "eur", "unit_amount": PRICE, "product_data": {"name": Product(product).label}}
-    params = {"mode": "payment", "success_url": order_page, "expires_at": int(time.time()) + 2 * 3600}
+    in_two_hours = int(time.time()) + 2 * 3600
+    params = {"mode": "payment", "success_url": order_page, "expires_at": in_two_hours}
     if product == Product.CLUB:
         price["recurring"] = {"interval": "month"}
         params["mode"] = "subscription"
@@ -63,7 +64,8 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
     is_new = op.phase("begin", lambda: orders.begin_renewal(order, month))
     if not is_new:  # A unique row remembers the month after its key has expired.
         return op.finish(lambda: None, status=200)
-    params = describe_charge(customer, card) | {"metadata": {"renews": order}}
+    params = describe_charge(customer, card)
+    params["metadata"] = {"renews": order}
     try:
         intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined as declined:
@@ -75,7 +77,8 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
 @operation("bookshop.charge_promptly", systems=STRIPE.systems)
 def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
     intents = STRIPE.client.v1.payment_intents
-    params = describe_charge(customer, card) | {"capture_method": "manual"}
+    params = describe_charge(customer, card)
+    params["capture_method"] = "manual"
     try:
         intent = STRIPE.payment_intents.create(op, "authorize", params)
         is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))

@@ -1,4 +1,4 @@
-"""What the shop does with an event of Stripe, whether its own view or dj-stripe has received it."""
+"""Handles Stripe's events, for both the shop's own webhook and dj-stripe."""
 
 from __future__ import annotations
 

@@ -36,7 +36,9 @@ class OrderForm(forms.Form):
 def buy(request: HttpRequest) -> HttpResponse:
     form = OrderForm(request.POST or None)
     if form.is_valid():
-        start_checkout(**form.cleaned_data | {"owner": request.user.pk, "site": request.build_absolute_uri("/")})
+        site = request.build_absolute_uri("/")
+        arguments = {"owner": request.user.pk, "site": site, **form.cleaned_data}
+        start_checkout(**arguments)
         return HttpResponse()  # The response gets the status and the Location of the operation.
     return TemplateResponse(request, "bookshop/buy.html", {"form": form})
 

@@ -1,1 +1,1 @@
-"""What runs the shop and makes things go wrong, for the demo and the tests. A real shop needs none of it."""
+"""Runs the shop and makes it fail, for the demo and the tests. A real shop needs none of this."""

@@ -1,10 +1,10 @@
-"""Payments whose answers get lost, whose workers are killed and whose bank is silent, and what customers pay for them.
+"""Show what customers pay when responses get lost, workers are killed and the bank does not answer.
 
-    python -m example_project.demo              # under a minute; ends with 0 if everything was as promised
-    python -m example_project.demo --verbose    # with each request and each check
-    python -m example_project.demo --serve      # the same to try in a browser, and the admin, until Ctrl-C
+    python -m example_project.demo              # takes under a minute, and exits with 0 if all checks pass
+    python -m example_project.demo --verbose    # also prints each request and each check
+    python -m example_project.demo --serve      # serves a checkout page and the admin, until Ctrl-C
 
-It brings its own PostgreSQL unless DATABASE_URL names one, and takes everything down again that it started.
+The demo starts its own PostgreSQL unless DATABASE_URL is set. At the end, it stops everything that it has started.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from django.db import OperationalError
 
 from .postgres import PostgresUnavailable, database_url
 from .processor import ProcessorServer
-from .serving import ApiServer, FragileApi
-from .story import RED, Scene, Story
+from .report import RED, Report, Scene
+from .serving import ApiServer, KillableApi
 
 PROCESSOR_TIMEOUT = 2
-"""Seconds. Short, so that nobody waits long where it does not answer; a claim is stale after twice that."""
+"""In seconds. It is short to keep the demo quick: a claim becomes stale after twice this time."""
 
 
 def main() -> int:
@@ -32,14 +32,16 @@ def main() -> int:
     parser.add_argument("--verbose", action="store_true", help="print each request and each check")
     parser.add_argument("--serve", action="store_true", help="serve a page to try it on, and the admin, until Ctrl-C")
     options = parser.parse_args()
-    # As an exception, a request to end passes through every "with" below, and each stops what it started.
-    signal.signal(signal.SIGTERM, _end)
+    # Turn SIGTERM into an exception, so that each "with" block stops its server.
+    signal.signal(signal.SIGTERM, _exit_on_signal)
     try:
         print("Starting a database, a card processor and an API.", file=sys.stderr)
         database_url()
         with ProcessorServer() as processor:
             _set_up_django(processor)
-            return _serve(processor) if options.serve else _tell(processor, Story(verbose=options.verbose))
+            if options.serve:
+                return _serve(processor)
+            return _run_scenes(processor, Report(verbose=options.verbose))
     except PostgresUnavailable as error:
         print(error, file=sys.stderr)
         return 1
@@ -51,26 +53,28 @@ def main() -> int:
         return 128 + signal.SIGINT
 
 
-def _tell(processor: ProcessorServer, story: Story) -> int:
-    # Not before: the scenes know the models.
+def _run_scenes(processor: ProcessorServer, report: Report) -> int:
+    # These modules import models, so Django must be set up first.
+    from .context import Context
     from .scenes import Scenes
-    from .stage import Stage
 
     with (
         ApiServer({"ROOT_URLCONF": "example_project.demo.checkout.urls"}) as api,
-        FragileApi("before_seal", "after_call/authorise", "before_hooks") as fragile,
+        KillableApi("before_seal", "after_call/authorise", "before_hooks") as killable_api,
     ):
-        story.say(f"The card processor listens on {processor.url}")
-        story.say(f"The API listens on {api.url}")
-        stage = Stage(story, api, fragile, processor)
-        scenes = Scenes(stage)
-        story.title("Without django-idempotency")
-        story.tell(Scene("The answer is lost, the customer tries again", "CHARGED TWICE", scenes.unprotected), RED)
-        story.title("With django-idempotency")
+        report.say(f"The card processor listens on {processor.url}")
+        report.say(f"The API listens on {api.url}")
+        context = Context(report, api, killable_api, processor)
+        scenes = Scenes(context)
+        report.print_title("Without django-idempotency")
+        report.run_scene(
+            Scene("The answer is lost, the customer tries again", "CHARGED TWICE", scenes.unprotected), RED
+        )
+        report.print_title("With django-idempotency")
         for scene in scenes.protected():
-            story.tell(scene)
-        story.table({"without": stage.count(stage.carol), "with": stage.count(stage.alice, stage.bob)})
-        if story.end():
+            report.run_scene(scene)
+        report.print_table({"without": context.count(context.carol), "with": context.count(context.alice, context.bob)})
+        if report.print_summary():
             return 0
         last_lines = "\n".join(api.log().splitlines()[-40:])
         print(f"\nThe last that the API printed:\n{last_lines}", file=sys.stderr)
@@ -78,12 +82,12 @@ def _tell(processor: ProcessorServer, story: Story) -> int:
 
 
 def _serve(processor: ProcessorServer) -> int:
-    from .checkout.invitation import invite
+    from .checkout.admin_examples import prepare_admin
     from .checkout.network import checkout
 
     with checkout(processor.control) as (network, api):
         print(f"Try to get charged twice: {network.url}\n", flush=True)
-        invite(api, processor.control)
+        prepare_admin(api, processor.control)
         try:
             signal.pause()
         except KeyboardInterrupt:
@@ -92,16 +96,16 @@ def _serve(processor: ProcessorServer) -> int:
 
 
 def _set_up_django(processor: ProcessorServer) -> None:
-    """For this process, which looks into the books, and by inheritance for the API's."""
+    """Configure Django and migrate. The API's processes inherit these environment variables."""
     os.environ["DJANGO_SETTINGS_MODULE"] = "example_project.settings"
     os.environ["IDEMPOTENCY_FAILPOINTS_ENABLED"] = "true"
     os.environ.setdefault("SECRET_KEY", secrets.token_urlsafe(32))
     os.environ["WEBHOOK_SECRETS"] = f"acme={secrets.token_hex(16)}"
-    # The same in each run, because the database stays.
+    # Not random, because the database may have records from an earlier run.
     os.environ.setdefault("IDEMPOTENCY_ENCRYPTION_KEYS", "only-for-the-demo-and-known-to-everybody")
     os.environ["PROCESSOR_URL"] = processor.url
     os.environ["PROCESSOR_TIMEOUT"] = str(PROCESSOR_TIMEOUT)
-    # Kept in this process, to be counted.
+    # Keep emails in memory, so that the scenes can count them.
     os.environ["MAIL_BACKEND"] = "django.core.mail.backends.locmem.EmailBackend"
 
     import django
@@ -111,7 +115,7 @@ def _set_up_django(processor: ProcessorServer) -> None:
     call_command("migrate", verbosity=0)
 
 
-def _end(signum: int, frame: object) -> NoReturn:
+def _exit_on_signal(signum: int, frame: object) -> NoReturn:
     raise SystemExit(128 + signum)
 
 

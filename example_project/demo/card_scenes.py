@@ -1,4 +1,4 @@
-"""What the demo shows of payments by card: a processor that cannot be rolled back, and may not answer."""
+"""The scenes with card payments, in which the processor fails or a worker is killed."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from django_idempotency.recovery.sweeping import find_stale
 
 from ..payments.models import CardPayment
 from .client import Request
+from .context import Context, Customer
 from .processor import Fault, Planned
-from .stage import Customer, Stage
-from .story import Scene
+from .report import Scene
 
-PATIENCE = 60.0
-"""For what comes by itself, on a slow machine."""
+WAIT_TIMEOUT = 60.0
+"""The longest wait for a claim to become stale or a task to become due, in seconds."""
 
 PAYMENTS_IN_OUTAGE = 12
 
@@ -30,11 +30,14 @@ PAYMENTS_IN_OUTAGE = 12
 class CardScenes:
     """The scenes with a card, and the payments that they leave for the sweeper."""
 
-    def __init__(self, stage: Stage) -> None:
-        self.say, self.claim, self.stage = stage.say, stage.claim, stage
-        self.alice, self.bob = stage.alice, stage.bob
-        self.processor = stage.processor
-        self.left: list[tuple[Customer, Request]] = []
+    def __init__(self, context: Context) -> None:
+        self.say = context.say
+        self.check = context.check
+        self.context = context
+        self.alice = context.alice
+        self.bob = context.bob
+        self.processor = context.processor
+        self.unfinished: list[tuple[Customer, Request]] = []
 
     def scenes(self) -> Iterator[Scene]:
         yield Scene("A payment by card, sent twice", "charged once", self.paid)
@@ -49,51 +52,51 @@ class CardScenes:
 
     def paid(self) -> None:
         payment = self.payment(self.alice, 80_00)
-        first = self.stage.post(self.stage.api, self.alice, payment)
-        self.claim("the account has the money", first.status == 201, first)
-        self.stage.claim_replay(first, self.stage.post(self.stage.api, self.alice, payment))
-        self._claim_paid_once(self.alice, payment)
+        first = self.context.post(self.context.api, self.alice, payment)
+        self.check("the account has the money", first.status == 201, first)
+        self.context.check_replay(first, self.context.post(self.context.api, self.alice, payment))
+        self._check_paid_once(self.alice, payment)
 
     def declined(self) -> None:
         payment = self.payment(self.bob, 80_00, card="declined")
-        first = self.stage.post(self.stage.api, self.bob, payment)
-        self.claim("402, which is an answer", first.status == 402, first)
-        self.stage.claim_replay(first, self.stage.post(self.stage.api, self.bob, payment))
-        self._claim_status(payment, CardPayment.Status.DECLINED)
-        self._claim_processor(payment, charges=0)
+        first = self.context.post(self.context.api, self.bob, payment)
+        self.check("402: the card is declined", first.status == 402, first)
+        self.context.check_replay(first, self.context.post(self.context.api, self.bob, payment))
+        self._check_status(payment, CardPayment.Status.DECLINED)
+        self._check_processor(payment, charges=0)
 
     def saved_error(self) -> None:
         payment = self.payment(self.bob, 20_00)
         self.processor.plan(Planned(Fault.ERROR_AFTER_EFFECT, times=None))
-        held = self.stage.post(self.stage.fragile, self.bob, payment)
-        self.claim("503: nobody knows", (held.status, held.problem) == (503, "outcome-unknown"), held)
+        held = self.context.post(self.context.killable_api, self.bob, payment)
+        self.check("503: the outcome is unknown", (held.status, held.problem) == (503, "outcome-unknown"), held)
         time.sleep(held.retry_after)
-        retry = self.stage.post(self.stage.fragile, self.bob, payment)
+        retry = self.context.post(self.context.killable_api, self.bob, payment)
         self.processor.clear()
-        self.claim("the retry looks the charge up, and books it", retry.status == 201, retry)
-        self._claim_paid_once(self.bob, payment)
+        self.check("the retry looks the charge up, and books it", retry.status == 201, retry)
+        self._check_paid_once(self.bob, payment)
 
     def worker_killed(self) -> None:
         payment = self.payment(self.alice, 25_00)
-        self.stage.lose_worker(self.alice, payment, at="after_call/authorise")
-        early = self.stage.post(self.stage.fragile, self.alice, payment)
-        self.claim("an early retry hears 409", (early.status, early.problem) == (409, "in-progress"), early)
-        self._claim_status(payment, CardPayment.Status.RESERVED)
-        self._claim_processor(payment, charges=1)
-        self.left.append((self.alice, payment))
+        self.context.post_and_kill_worker(self.alice, payment, at="after_call/authorise")
+        early = self.context.post(self.context.killable_api, self.alice, payment)
+        self.check("an early retry hears 409", (early.status, early.problem) == (409, "in-progress"), early)
+        self._check_status(payment, CardPayment.Status.RESERVED)
+        self._check_processor(payment, charges=1)
+        self.unfinished.append((self.alice, payment))
 
     def timed_out(self) -> None:
         payment = self.payment(self.bob, 35_00)
         self.processor.plan(Fault.SLOW)
-        held = self.stage.post(self.stage.fragile, self.bob, payment)
-        self.claim("503: nobody knows", (held.status, held.problem) == (503, "outcome-unknown"), held)
-        self.claim("and to come back with the same key", held.retry_after > 0, held.headers)
+        held = self.context.post(self.context.killable_api, self.bob, payment)
+        self.check("503: the outcome is unknown", (held.status, held.problem) == (503, "outcome-unknown"), held)
+        self.check("and to come back with the same key", held.retry_after > 0, held.headers)
         key = IdempotencyKey.objects.filter(key=payment.key).first()
         self.say(f"On record: {key and key.held_reason}")
-        self.claim("it is held, for a reason", bool(key and key.held_reason), key)
+        self.check("it is held, for a reason", bool(key and key.held_reason), key)
         self.say("The request is at the processor still. Whoever asks about it now finds nothing.")
-        self._claim_processor(payment, charges=0)
-        self.left.append((self.bob, payment))
+        self._check_processor(payment, charges=0)
+        self.unfinished.append((self.bob, payment))
 
     def swept(self) -> None:
         self.say("A claim is stale when its lease is over, and a while after that.")
@@ -101,20 +104,20 @@ class CardScenes:
         self._sweep()
         self.say("Now the slow request comes to its end, too late to count.")
         self.processor.resume()
-        for customer, payment in self.left:
-            retry = self.stage.post(self.stage.api, customer, payment)
-            self.claim("the retry hears what the sweeper found", retry.status == 201 and retry.replayed, retry)
-            self._claim_paid_once(customer, payment)
+        for customer, payment in self.unfinished:
+            retry = self.context.post(self.context.api, customer, payment)
+            self.check("the retry hears what the sweeper found", retry.status == 201 and retry.replayed, retry)
+            self._check_paid_once(customer, payment)
 
     def receipt(self) -> None:
         payment = self.payment(self.alice, 15_00)
-        self.stage.lose_worker(self.alice, payment, at="before_hooks")
-        retry = self.stage.post(self.stage.api, self.alice, payment)
-        self.claim("the retry is a replay, which sends nothing", retry.status == 201 and retry.replayed, retry)
-        self._claim_paid_once(self.alice, payment)
+        self.context.post_and_kill_worker(self.alice, payment, at="before_hooks")
+        retry = self.context.post(self.context.api, self.alice, payment)
+        self.check("the retry is a replay, which sends nothing", retry.status == 201 and retry.replayed, retry)
+        self._check_paid_once(self.alice, payment)
         staged = StagedTask.objects.filter(failures=0)
-        self.claim("the receipt was committed with the payment", staged.exists(), staged)
-        deadline = time.monotonic() + PATIENCE
+        self.check("the receipt was committed with the payment", staged.exists(), staged)
+        deadline = time.monotonic() + WAIT_TIMEOUT
         while staged.filter(due_at__gt=timezone.now()).exists() and time.monotonic() < deadline:
             time.sleep(0.2)
         self._sweep()  # Without a broker, the task runs in this process.
@@ -122,16 +125,16 @@ class CardScenes:
         sent = self._find_receipts(payment)
         for message in sent:
             self.say(f"to {message.to[0]}: {message.subject}")
-        self.claim("two sweeps, one receipt", len(sent) == 1, len(sent))
+        self.check("two sweeps, one receipt", len(sent) == 1, len(sent))
 
     def outage(self) -> None:
         self.processor.plan(Planned(Fault.DOWN, times=None), Planned(Fault.DOWN, operation="look_up", times=None))
-        self.left = [(self.bob, self.payment(self.bob, 5_00)) for _ in range(PAYMENTS_IN_OUTAGE)]
-        for customer, payment in self.left:
-            held = self.stage.post(self.stage.fragile, customer, payment)
-            self.claim("503, and the customer leaves", held.status == 503, held)
+        self.unfinished = [(self.bob, self.payment(self.bob, 5_00)) for _ in range(PAYMENTS_IN_OUTAGE)]
+        for customer, payment in self.unfinished:
+            held = self.context.post(self.context.killable_api, customer, payment)
+            self.check("503, and the customer leaves", held.status == 503, held)
         waiting = self._count_waiting()
-        self.claim("every payment is on record", waiting == PAYMENTS_IN_OUTAGE, waiting)
+        self.check("every payment is on record", waiting == PAYMENTS_IN_OUTAGE, waiting)
 
     def drained(self) -> None:
         self.processor.clear()
@@ -140,23 +143,26 @@ class CardScenes:
         while backlog[-1] and len(backlog) <= PAYMENTS_IN_OUTAGE:
             self._sweep("--limit=4")  # Small sweeps, to watch the backlog shrink.
             backlog.append(self._count_waiting())
-        self.stage.show(f"payments waiting, sweep by sweep: {' -> '.join(map(str, backlog))}")
-        for customer, payment in self.left:
-            self._claim_status(payment, CardPayment.Status.AUTHORISED)
-            self._claim_processor(payment, charges=1)
+        self.context.show(f"payments waiting, sweep by sweep: {' -> '.join(map(str, backlog))}")
+        for customer, payment in self.unfinished:
+            self._check_status(payment, CardPayment.Status.AUTHORISED)
+            self._check_processor(payment, charges=1)
             customer.spent -= payment.body["amount"]
             receipts = self._find_receipts(payment)
-            self.claim("a receipt tells the customer who left", len(receipts) == 1, len(receipts))
-        self.stage.claim_balance(self.bob)
+            self.check("a receipt tells the customer who left", len(receipts) == 1, len(receipts))
+        self.context.check_balance(self.bob)
 
     def _count_waiting(self) -> int:
-        keys = [payment.key for _, payment in self.left]
+        keys = [payment.key for _, payment in self.unfinished]
         return IdempotencyKey.objects.filter(key__in=keys, state="in_flight").count()
 
     def _wait_until_stale(self) -> None:
-        deadline = time.monotonic() + PATIENCE
-        keys = {payment.key for _, payment in self.left}
-        while keys - {record.key for record in find_stale("default", limit=1000)} and time.monotonic() < deadline:
+        deadline = time.monotonic() + WAIT_TIMEOUT
+        keys = {payment.key for _, payment in self.unfinished}
+        while time.monotonic() < deadline:
+            stale_keys = {record.key for record in find_stale("default", limit=1000)}
+            if keys <= stale_keys:
+                return
             time.sleep(0.2)
 
     @staticmethod
@@ -164,15 +170,15 @@ class CardScenes:
         return [each for each in getattr(mail, "outbox", ()) if payment.body["reference"] in each.body]
 
     def _sweep(self, *options: str) -> None:
-        said = StringIO()
-        call_command("idempotency", "sweep", *options, stdout=said)
-        for line in said.getvalue().splitlines():
+        output = StringIO()
+        call_command("idempotency", "sweep", *options, stdout=output)
+        for line in output.getvalue().splitlines():
             self.say(line)
 
-    def claim_nothing_is_under_way(self, customers: Sequence[Customer]) -> None:
+    def check_nothing_is_under_way(self, customers: Sequence[Customer]) -> None:
         accounts = [customer.account for customer in customers]
-        open_ = CardPayment.objects.filter(account__in=accounts, status=CardPayment.Status.RESERVED).count()
-        self.claim("no payment by card is under way", open_ == 0, open_)
+        reserved = CardPayment.objects.filter(account__in=accounts, status=CardPayment.Status.RESERVED).count()
+        self.check("no payment by card is under way", reserved == 0, reserved)
 
     def payment(self, customer: Customer, amount: int, *, card: str = "good") -> Request:
         body = {
@@ -184,25 +190,27 @@ class CardScenes:
         }
         return Request("/api/card-payments/", body)
 
-    def _claim_paid_once(self, customer: Customer, payment: Request) -> None:
-        self._claim_status(payment, CardPayment.Status.AUTHORISED)
-        self._claim_processor(payment, charges=1)
+    def _check_paid_once(self, customer: Customer, payment: Request) -> None:
+        self._check_status(payment, CardPayment.Status.AUTHORISED)
+        self._check_processor(payment, charges=1)
         customer.spent -= payment.body["amount"]
-        self.stage.claim_balance(customer)
+        self.context.check_balance(customer)
 
-    def _claim_status(self, payment: Request, status: CardPayment.Status) -> None:
-        found = list(self._rows(payment).values_list("status", flat=True))
-        self.claim(f"one payment, {status}", found == [status], found)
+    def _check_status(self, payment: Request, status: CardPayment.Status) -> None:
+        found = list(self._find_rows(payment).values_list("status", flat=True))
+        self.check(f"one payment, {status}", found == [status], found)
 
-    def _claim_processor(self, payment: Request, *, charges: int) -> None:
-        """What the processor's own log says: it knows a payment by the number that we gave it."""
-        numbers = [str(row.pk) for row in self._rows(payment)]
-        asked = [request for number in numbers for request in self.processor.requests(number)]
-        keys = {request.key for request in asked if request.operation == "charge"}
-        made = [effect for number in numbers for effect in self.processor.effects(number)]
-        text = f"the processor's log: {len(asked)} request(s), one key, {charges} charge(s)"
-        self.claim(text, len(keys) == 1 and len(made) == charges, f"{keys}, {made}")
+    def _check_processor(self, payment: Request, *, charges: int) -> None:
+        """Check in the processor's log that the payment had one key, and this number of charges."""
+        requests = []
+        effects = []
+        for row in self._find_rows(payment):
+            requests += self.processor.requests(str(row.pk))
+            effects += self.processor.effects(str(row.pk))
+        keys = {request.key for request in requests if request.operation == "charge"}
+        text = f"the processor's log: {len(requests)} request(s), one key, {charges} charge(s)"
+        self.check(text, len(keys) == 1 and len(effects) == charges, f"{keys}, {effects}")
 
     @staticmethod
-    def _rows(payment: Request) -> QuerySet[CardPayment]:
+    def _find_rows(payment: Request) -> QuerySet[CardPayment]:
         return CardPayment.objects.filter(reference=payment.body["reference"])

@@ -1,4 +1,4 @@
-"""A client of the API that never retries by itself, and to which a lost connection is an answer too."""
+"""An API client that never retries, and reports a lost connection as an answer with the status 0."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from typing import Any
 from uuid import uuid4
 
 import httpx
+from django.utils.encoding import force_bytes
 
 REPLAYED = "Idempotent-Replayed"
 
 
 @dataclass(frozen=True)
 class Request:
-    """What a client wants, and the key of wanting it once."""
+    """A POST request with its idempotency key."""
 
     path: str
     body: Mapping[str, Any]
@@ -31,7 +32,7 @@ class Request:
 
 @dataclass(frozen=True)
 class Answer:
-    """What came back. A status of 0: the connection ended without an answer."""
+    """A response. The status is 0 if the connection was closed without one."""
 
     status: int
     body: bytes = b""
@@ -40,7 +41,10 @@ class Answer:
     def __str__(self) -> str:
         if self.lost:
             return "no answer"
-        return f"{self.status} {HTTPStatus(self.status).phrase}{' (replay)' if self.replayed else ''}"
+        text = f"{self.status} {HTTPStatus(self.status).phrase}"
+        if self.replayed:
+            text += " (replay)"
+        return text
 
     @property
     def lost(self) -> bool:
@@ -56,26 +60,28 @@ class Answer:
 
     @property
     def problem(self) -> str:
-        """The end of a problem's type: the part that is the same on every server."""
+        """The name of the problem, such as ``key-reused``. It is empty for other responses."""
         if self.headers.get("Content-Type") != "application/problem+json":
             return ""
         return str(json.loads(self.body)["type"]).rpartition("#")[2]
 
 
 def post(url: str, request: Request, *, token: str, keys: Sequence[bytes] | None = None) -> Answer:
-    """Send a request, with ``keys`` in place of its own where a client gets that wrong."""
+    """Send a request. To test missing or malformed keys, pass ``keys``, which replace the request's own."""
     headers: list[tuple[str, str | bytes]] = [
         ("Authorization", f"Token {token}"),
         ("Content-Type", "application/json"),
     ]
-    headers += [("Idempotency-Key", key) for key in ([request.key.encode()] if keys is None else keys)]
+    if keys is None:
+        keys = [request.key.encode()]
+    headers += [("Idempotency-Key", key) for key in keys]
     return send(url + request.path, json.dumps(request.body).encode(), headers)
 
 
 def send(url: str, body: bytes, headers: Sequence[tuple[str, str | bytes]]) -> Answer:
-    raw = [(name.encode(), value.encode() if isinstance(value, str) else value) for name, value in headers]
+    raw = [(name.encode(), force_bytes(value)) for name, value in headers]
     try:
-        # Without the environment: a proxy that is set for the world outside does not know our ports.
+        # Ignore HTTP_PROXY, because the API runs on this machine.
         with httpx.Client(trust_env=False, timeout=30) as client:
             response = client.post(url, content=body, headers=raw)
     except (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
@@ -84,12 +90,12 @@ def send(url: str, body: bytes, headers: Sequence[tuple[str, str | bytes]]) -> A
 
 
 def at_once(count: int, ask: Callable[[], Answer]) -> list[Answer]:
-    """Ask from ``count`` threads that wait for each other before they begin."""
-    together = threading.Barrier(count)
+    """Call ``ask`` from ``count`` threads at the same moment."""
+    barrier = threading.Barrier(count)
 
-    def one(_: int) -> Answer:
-        together.wait()
+    def wait_and_ask(_: int) -> Answer:
+        barrier.wait()
         return ask()
 
     with ThreadPoolExecutor(count) as pool:
-        return list(pool.map(one, range(count)))
+        return list(pool.map(wait_and_ask, range(count)))

@@ -1,4 +1,4 @@
-"""A proxy that fails on purpose, at the one point of an exchange where a client learns the least.
+"""A proxy that drops or delays the API's responses, or sends a request twice.
 
     with FaultProxy(api.address) as proxy:
         proxy.fault = Fault.CUT
@@ -31,7 +31,7 @@ UPSTREAM_TIMEOUT = 60.0
 
 
 class Fault(Enum):
-    """What becomes of an exchange."""
+    """What the proxy does with a request and its response."""
 
     PASS = "pass"
     CUT = "cut"
@@ -45,7 +45,7 @@ class Fault(Enum):
 
 @dataclass
 class Exchange:
-    """One request as it went on to the API, and all that came back."""
+    """A forwarded request, and the API's responses to it."""
 
     fault: Fault
     request: bytes
@@ -86,29 +86,33 @@ class FaultProxy(socketserver.ThreadingTCPServer):
         self.server_close()
 
     def next_answered(self, timeout: float = 30.0) -> Exchange:
-        """The next exchange, in the order of their answers, that the API has answered in full.
+        """Wait for the next exchange that the API has answered in full, and return it.
 
         :raises queue.Empty: there was none within ``timeout``.
         """
         return self._answered.get(timeout=timeout)
 
     def handle_error(self, request: object, client_address: object) -> None:
-        # A client that hangs up is what a fault proxy is for; anything else is a fault of this module.
+        # Clients are expected to disconnect. Any other error is a bug.
         if not isinstance(sys.exc_info()[1], ConnectionError):
             super().handle_error(request, client_address)  # type: ignore[arg-type]
 
     def carry(self, request: bytes) -> bytes:
-        """Take one request to the API, and return what the client is to get: nothing for a cut answer."""
+        """Forward a request, and return the bytes for the client. They are empty if the response is dropped."""
         fault = self.fault
-        exchange = Exchange(fault, request, self._ask(request, copies=2 if fault is Fault.TWICE else 1))
+        copies = 2 if fault is Fault.TWICE else 1
+        answers = self._send_upstream(request, copies)
+        exchange = Exchange(fault, request, answers)
         if fault is Fault.STALL:
             self._stalled.append(exchange)
         self._answered.put(exchange)
         if fault is Fault.STALL:
             exchange.resumed.wait()
-        return b"" if fault is Fault.CUT else exchange.answers[-1]
+        if fault is Fault.CUT:
+            return b""
+        return exchange.answers[-1]
 
-    def _ask(self, request: bytes, copies: int) -> list[bytes]:
+    def _send_upstream(self, request: bytes, copies: int) -> list[bytes]:
         with ExitStack() as stack:
             connections = [
                 stack.enter_context(socket.create_connection(self.upstream, UPSTREAM_TIMEOUT)) for _ in range(copies)
@@ -130,11 +134,12 @@ class _Connection(socketserver.StreamRequestHandler):
 
 
 def _read_request(stream: BufferedIOBase) -> bytes:
-    """A whole request with ``Connection: close``; nothing where the client left before its end.
+    """Read a request, and add ``Connection: close``. Return no bytes if the client has disconnected.
 
     Bodies come with a Content-Length here. No client of the example sends a chunked one.
     """
-    head, length = [stream.readline()], 0
+    head = [stream.readline()]
+    length = 0
     while (line := stream.readline()) not in (b"\r\n", b""):
         name = line.partition(b":")[0].lower()
         if name == b"content-length":
@@ -153,5 +158,5 @@ def _read_to_end(connection: socket.socket) -> bytes:
         while chunk := connection.recv(65536):
             chunks.append(chunk)
     except ConnectionError:
-        pass  # a killed worker: what it had sent is all there is
+        pass  # The worker was killed. Return what it has sent.
     return b"".join(chunks)

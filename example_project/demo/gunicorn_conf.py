@@ -9,21 +9,21 @@ import threading
 worker_class = "gthread"
 workers = 2
 threads = 8
-# Workers are forked off a master that has loaded everything: the successor of a killed one is there at once.
+# Load Django before forking, so that a killed worker is replaced at once.
 preload_app = True
-# Longer than any request of the example takes, shorter than a person's patience with Ctrl-C.
+# Long enough to finish a request, and short enough for Ctrl-C.
 graceful_timeout = 5
 # Newer gunicorns open a socket for their own command line tool, in the user's home.
 control_socket_disable = True
 
 
 def on_starting(server: object) -> None:
-    """End together with whoever started this server: its end of the pipe on stdin closes, however it died."""
+    """Stop when the parent process ends. Even if it is killed, that closes our stdin."""
     threading.Thread(target=_end_with_owner, daemon=True).start()
 
 
 def when_ready(server: object) -> None:
-    """What Django loads with the first request, each new worker would have to load again."""
+    """Load the URLs before forking, so that each new worker does not have to."""
     from django.urls import get_resolver
 
     assert get_resolver().url_patterns

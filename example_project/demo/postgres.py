@@ -9,10 +9,9 @@ DATABASE_URL to it, so that child processes (gunicorn workers, racing test proce
 It takes the PostgreSQL of Debian's packages if they are installed. Otherwise it installs one from conda-forge,
 once for each user, in a folder for caches.
 
-The server belongs to the process that asked for it and is deleted with it, however that process ends. That
-is the work of a keeper process between the two: it sees its standard input end when its owner dies, by
-SIGKILL too, and then stops the server and removes its directory. So there is nothing left that a later run
-could trip over, and runs side by side share nothing: each has a directory, a port and a password of its own.
+The server is deleted when the process that started it (its owner) ends, even by SIGKILL. A keeper process does that:
+when its standard input closes, it stops the server and removes its directory. Each server has its own directory, port
+and password, so several can run at once.
 """
 
 from __future__ import annotations
@@ -50,8 +49,8 @@ STOP_TIMEOUT = 15.0
 # Debian's PostgreSQL compiles expensive queries, which takes longer than these small tables can save.
 SETTINGS = {"max_connections": "500", "timezone": "UTC", "log_timezone": "UTC", "jit": "off"}
 
-# Nothing survives the server, so nothing is worth waiting for the disk. A commit is still written before it
-# is acknowledged (synchronous_commit stays on), and so outlives a crash of PostgreSQL, if not of the machine.
+# The data is temporary, so do not wait for the disk. Because synchronous_commit stays on, a commit still survives
+# a crash of PostgreSQL, though not of the machine.
 FAST_SETTINGS = {"fsync": "off", "full_page_writes": "off"}
 
 
@@ -62,7 +61,7 @@ class PostgresUnavailable(RuntimeError):
 def database_url(*, durable: bool = False) -> str:
     """Return DATABASE_URL, after starting a server for it where it is not set.
 
-    ``durable`` leaves PostgreSQL's own settings for the disk alone, for where the cost of a commit matters.
+    With ``durable``, commits wait for the disk as they do in production. Benchmarks need that.
     """
     url = os.environ.get("DATABASE_URL", "")
     if not url:
@@ -84,9 +83,9 @@ class PostgresServer:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stderr,
-                # The module is found from here, wherever the caller stands.
+                # Python finds the module from here, whatever the caller's working directory is.
                 cwd=Path(__file__).parents[2],
-                # Out of reach of the terminal's Ctrl-C, which the owner gets and may survive.
+                # Ctrl-C should reach only the owner, which may handle it and go on.
                 start_new_session=True,
                 text=True,
             )
@@ -105,7 +104,7 @@ class PostgresServer:
         if os.getpid() != self._owner or self._keeper.returncode is not None:
             return
         atexit.unregister(self.stop)
-        # Said, not only shown by closing the pipe: a fork of this process may hold it open as well.
+        # Closing the pipe is not enough, because a fork of this process may keep it open.
         self._keeper.communicate("stop\n", timeout=STOP_TIMEOUT)
 
     def __enter__(self) -> Self:
@@ -119,7 +118,7 @@ class PostgresServer:
 
 
 def chosen_version() -> str:
-    """Return what IDEMPOTENCY_POSTGRES says, or else the newest version that is installed, or that there is."""
+    """Return IDEMPOTENCY_POSTGRES if it is set, or else the newest installed version, or else NEWEST_VERSION."""
     installed = [int(binary.parts[-3]) for binary in DEBIAN.glob("*/bin/postgres")]
     newest = max((version for version in installed if version >= OLDEST_VERSION), default=NEWEST_VERSION)
     return os.environ.get("IDEMPOTENCY_POSTGRES") or str(newest)
@@ -153,7 +152,10 @@ def _keep(home: Path, binaries: Path, *, durable: bool) -> None:
     try:
         password = secrets.token_urlsafe(24)
         _init(home, binaries, password)
-        port, server = _serve(home, binaries, SETTINGS if durable else SETTINGS | FAST_SETTINGS)
+        settings = dict(SETTINGS)
+        if not durable:
+            settings.update(FAST_SETTINGS)
+        port, server = _serve(home, binaries, settings)
         print(f"postgres://postgres:{password}@127.0.0.1:{port}/postgres", flush=True)
         sys.stdin.readline()
     except PostgresUnavailable as error:
@@ -167,7 +169,8 @@ def _keep(home: Path, binaries: Path, *, durable: bool) -> None:
 
 def _init(home: Path, binaries: Path, password: str) -> None:
     """Make the cluster in ``home``/data, with a password, since 127.0.0.1 is open to every local user."""
-    data, password_file = home / "data", home / "password"
+    data = home / "data"
+    password_file = home / "password"
     data.mkdir(mode=0o700)
     password_file.touch(mode=0o600)
     password_file.write_text(_scram_verifier(password))
@@ -198,19 +201,21 @@ def _init(home: Path, binaries: Path, password: str) -> None:
 
 
 def _scram_verifier(password: str) -> str:
-    """What PostgreSQL would store for it, but not stretched: it is random, and stretching slows every connection.
+    """Hash the password with one iteration. It is random, so more would only slow down each connection.
 
     From PostgreSQL 16 on, its setting ``scram_iterations`` would do.
     """
     salt = secrets.token_bytes(16)
     stretched = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, iterations=1)
-    client_key, server_key = (hmac.digest(stretched, name, "sha256") for name in (b"Client Key", b"Server Key"))
-    salt, stored_key, server_key = map(b64encode, (salt, hashlib.sha256(client_key).digest(), server_key))
+    client_key = hmac.digest(stretched, b"Client Key", "sha256")
+    server_key = hmac.digest(stretched, b"Server Key", "sha256")
+    stored_key = hashlib.sha256(client_key).digest()
+    salt, stored_key, server_key = map(b64encode, (salt, stored_key, server_key))
     return f"SCRAM-SHA-256$1:{salt.decode()}${stored_key.decode()}:{server_key.decode()}"
 
 
 def _serve(home: Path, binaries: Path, settings: dict[str, str]) -> tuple[int, subprocess.Popen[bytes]]:
-    """Start the server. The port was free when it was chosen; was somebody else faster, take another."""
+    """Start the server. If another process has taken the port meanwhile, try another port."""
     log = home / "postgres.log"
     for _ in range(5):
         port = _free_port()
@@ -224,7 +229,7 @@ def _serve(home: Path, binaries: Path, settings: dict[str, str]) -> tuple[int, s
                 stderr=output,
                 **_as_server_user(home),
             )
-        if _answers(server, home / "data" / "postmaster.pid"):
+        if _wait_until_ready(server, home / "data" / "postmaster.pid"):
             return port, server
         _end(server)
         if "could not bind" not in log.read_text(errors="replace"):
@@ -238,7 +243,7 @@ def _flags(options: dict[str, str]) -> Iterator[str]:
         yield f"{name}={value}"
 
 
-def _answers(server: subprocess.Popen[bytes], pid_file: Path) -> bool:
+def _wait_until_ready(server: subprocess.Popen[bytes], pid_file: Path) -> bool:
     """Wait until the last line of postmaster.pid says ready, as pg_ctl does; False if it never will."""
     deadline = time.monotonic() + START_TIMEOUT
     while server.poll() is None and time.monotonic() < deadline:
@@ -271,7 +276,7 @@ def _free_port() -> int:
 
 
 def _as_server_user(home: Path) -> dict[str, Any]:
-    """Arguments for subprocess: the user that runs the server, and a folder which that user may stand in."""
+    """Return the arguments for subprocess that set the server's user and working directory."""
     if os.geteuid() != 0:
         return {"cwd": home}
     return {"cwd": home, "user": _nobody().pw_uid, "group": _nobody().pw_gid, "extra_groups": []}
@@ -286,9 +291,11 @@ def _open_to_all(path: Path) -> bool:
 
 
 def _shared_tmp() -> str:
-    """The folder for temporary files; for root one that the server's user can reach too."""
+    """Return a folder for temporary files that the server's user can access."""
     folder = tempfile.gettempdir()
-    return folder if os.geteuid() != 0 or _open_to_all(Path(folder).resolve()) else "/tmp"  # noqa: S108
+    if os.geteuid() == 0 and not _open_to_all(Path(folder).resolve()):
+        return "/tmp"  # noqa: S108
+    return folder
 
 
 def _speed(durable: bool) -> str:

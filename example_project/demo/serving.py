@@ -1,4 +1,4 @@
-"""The API under gunicorn, as a process of its own that never outlives its owner."""
+"""Runs the API under gunicorn, in a child process that ends with its parent."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ if TYPE_CHECKING:
 STOP_TIMEOUT = 15.0
 
 SHORT_LEASE = 3
-"""Seconds, so that nobody waits long for the lease of a killed worker to lapse. The default is 30."""
+"""In seconds. The lease of a killed worker expires sooner than with the default of 30."""
 
 _FOLDER = Path(__file__).resolve().parent
 
-_BOOTED, _ENDED = re.compile(r"Booting worker with pid: (\d+)"), re.compile(r"Worker (?:exiting )?\(pid: ?(\d+)\)")
+_BOOTED = re.compile(r"Booting worker with pid: (\d+)")
+_ENDED = re.compile(r"Worker (?:exiting )?\(pid: ?(\d+)\)")
 
 
 class ApiServer:
-    """gunicorn with the example on a free port of 127.0.0.1, from ``with`` to its end.
+    """A context manager that serves the example on a free port of 127.0.0.1.
 
     :param environment: added to this process's own, such as ``IDEMPOTENCY_FAILPOINTS``.
     """
@@ -36,12 +37,12 @@ class ApiServer:
     def __init__(self, environment: Mapping[str, str] | None = None, *, workers: int = 2, threads: int = 8) -> None:
         self._environment = {"DJANGO_SETTINGS_MODULE": "example_project.settings", **(environment or {})}
         self._size = ("--workers", str(workers), "--threads", str(threads))
-        # For appending: the position is shared with the server, and reading here must not move its writing.
+        # Append mode, because the server shares the file position, which log() moves.
         self._log = tempfile.TemporaryFile("a+b")  # noqa: SIM115 - closed in __exit__
 
     def __enter__(self) -> Self:
-        # The socket is opened here and handed on. Its port cannot be lost to somebody else meanwhile, and
-        # connections queue up until the workers are there, so nobody has to ask whether they are.
+        # Open the socket here and pass it to gunicorn. No other process can take the port meanwhile,
+        # and early connections wait until the workers have started.
         with socket.create_server(("127.0.0.1", 0), backlog=256) as listener:
             self.address: tuple[str, int] = listener.getsockname()
             self._process = subprocess.Popen(
@@ -52,13 +53,13 @@ class ApiServer:
                 stdin=subprocess.PIPE,
                 stdout=self._log,
                 stderr=self._log,
-                # The terminal's Ctrl-C is for the owner, who then stops its servers in order.
+                # Ctrl-C should reach only the parent, which then stops its servers in order.
                 start_new_session=True,
             )
         return self
 
     def _command(self, listener: int) -> tuple[str, ...]:
-        """What follows ``python -m``.
+        """Return the arguments after ``python -m``.
 
         :param listener: the descriptor of the socket to serve.
         """
@@ -69,7 +70,7 @@ class ApiServer:
         self._process.terminate()
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(STOP_TIMEOUT)
-        # Whatever is left: workers of a master that did not listen, or that was killed.
+        # Kill the workers that remain if the master has hung or was killed.
         with suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
@@ -86,8 +87,7 @@ class ApiServer:
         return self._process.pid
 
     def workers(self) -> list[int]:
-        """The processes that serve, by what their master says of them. Those that ended are left out: their numbers may
-        belong to somebody else by now."""
+        """Return the process ids of the running workers, from gunicorn's log."""
         workers: set[int] = set()
         for line in self.log().splitlines():
             workers |= {int(pid) for pid in _BOOTED.findall(line)}
@@ -95,15 +95,15 @@ class ApiServer:
         return sorted(workers)
 
     def log(self) -> str:
-        """What the server has printed so far."""
+        """Return the server's output so far."""
         self._log.seek(0)
         return self._log.read().decode(errors="replace")
 
 
-class FragileApi(ApiServer):
-    """An API of which a worker can be told to kill itself, with short leases.
+class KillableApi(ApiServer):
+    """An API server with short leases, whose workers can be killed at a failpoint.
 
-    :param points: the failpoints at which that may be.
+    :param points: the failpoints that ``kill_at`` accepts.
     """
 
     def __init__(self, *points: str) -> None:

@@ -11,19 +11,24 @@ from .models import Payment, Refund
 from .tasks import send_receipt
 
 
-def reserve(reference: str, owner: int, amount: int) -> str:
-    while Payment.objects.filter(pk=reference).exists():  # An expired key may be used for a new payment.
-        reference = str(uuid5(UUID(reference), "next"))
-    return Payment.objects.create(pk=reference, owner_id=owner, amount=amount).pk
+def reserve(payment_id: str, owner: int, amount: int) -> str:
+    """Create a payment, and return its id."""
+    while Payment.objects.filter(pk=payment_id).exists():  # An expired key may be used for a new payment.
+        payment_id = str(uuid5(UUID(payment_id), "next"))
+    payment = Payment.objects.create(pk=payment_id, owner_id=owner, amount=amount)
+    return payment.pk
 
 
 def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
     # "failed" is not the end, because a customer can pay a failed intent with another card.
-    order = ["reserved", "requires_action", "processing", "failed", "requires_capture", "canceled", "succeeded"]
-    status = "failed" if status == "requires_payment_method" else status
+    statuses = ["reserved", "requires_action", "processing", "failed", "requires_capture", "canceled", "succeeded"]
+    if status == "requires_payment_method":
+        status = "failed"
     payment = Payment.objects.select_for_update().get(pk=pk)
-    if status in order[order.index(payment.status) + 1 :]:
-        payment.status, payment.intent = status, intent
+    later_statuses = statuses[statuses.index(payment.status) + 1 :]
+    if status in later_statuses:
+        payment.status = status
+        payment.intent = intent
         payment.save()
         if status == "succeeded":
             stage(send_receipt, payment=pk)
@@ -31,16 +36,20 @@ def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
 
 
 def record_refusal(pk: str, refusal: dict[str, Any]) -> dict[str, Any]:
-    return record_payment(pk, refusal["payment_intent"], "failed") | {"code": refusal["code"]}
+    """Mark the payment as failed, and return it with Stripe's error code."""
+    body = record_payment(pk, refusal["payment_intent"], "failed")
+    body["code"] = refusal["code"]
+    return body
 
 
-def record_refund(found: dict[str, Any]) -> dict[str, Any]:
+def record_refund(stripe_refund: dict[str, Any]) -> dict[str, Any]:
     # A bank can return a refund days after it has succeeded.
-    order = ["pending", "succeeded", "canceled", "failed"]
-    payment = Payment.objects.select_for_update().get(intent=found["payment_intent"])
-    refund, _ = Refund.objects.get_or_create(pk=found["id"], payment=payment, amount=found["amount"])
-    if found["status"] in order[order.index(refund.status) + 1 :]:
-        refund.status = found["status"]
+    statuses = ["pending", "succeeded", "canceled", "failed"]
+    payment = Payment.objects.select_for_update().get(intent=stripe_refund["payment_intent"])
+    refund, _ = Refund.objects.get_or_create(pk=stripe_refund["id"], payment=payment, amount=stripe_refund["amount"])
+    later_statuses = statuses[statuses.index(refund.status) + 1 :]
+    if stripe_refund["status"] in later_statuses:
+        refund.status = stripe_refund["status"]
         refund.save()
     return {"id": refund.pk, "status": refund.status}
 

@@ -17,6 +17,7 @@ from .models import Payment
 )
 @once(key="{staged_id}")
 def send_receipt(payment: str, staged_id: str) -> None:
-    paid = Payment.objects.get(pk=payment)
-    text = f"We have received {format_money(paid.amount, 'EUR')}."
-    send_mail(f"Receipt for {payment}", text, None, [paid.owner.email])
+    """Email a receipt. ``stage`` adds ``staged_id``, which stays the same if the task is delivered twice."""
+    row = Payment.objects.get(pk=payment)
+    text = f"We have received {format_money(row.amount, 'EUR')}."
+    send_mail(f"Receipt for {payment}", text, None, [row.owner.email])

@@ -39,18 +39,20 @@ class PurchaseRequest(PaymentRequest):
 @idempotent(mode=IdempotencyMode.PHASED)
 @api_view(["POST"])
 def pay(request: Request) -> Response:
-    asked = PaymentRequest(data=request.data)
-    asked.is_valid(raise_exception=True)
-    answer = checkout.pay(**asked.validated_data | {"owner": request.user.pk})
+    serializer = PaymentRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    arguments = {"owner": request.user.pk, **serializer.validated_data}
+    answer = checkout.pay(**arguments)
     return Response(answer.data, status=answer.status)
 
 
 @idempotent(mode=IdempotencyMode.PHASED)
 @api_view(["POST"])
 def buy(request: Request) -> Response:
-    asked = PurchaseRequest(data=request.data)
-    asked.is_valid(raise_exception=True)
-    answer = checkout.buy(**asked.validated_data | {"owner": request.user.pk})
+    serializer = PurchaseRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    arguments = {"owner": request.user.pk, **serializer.validated_data}
+    answer = checkout.buy(**arguments)
     return Response(answer.data, status=answer.status)
 
 
@@ -59,9 +61,9 @@ def buy(request: Request) -> Response:
 @permission_classes([IsAdminUser])
 def refund(request: Request, pk: str) -> Response:
     payment = get_object_or_404(Payment, pk=pk, status="succeeded")
-    asked = AmountRequest(data=request.data)
-    asked.is_valid(raise_exception=True)
-    answer = checkout.refund(intent=str(payment.intent), **asked.validated_data)
+    serializer = AmountRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    answer = checkout.refund(intent=str(payment.intent), **serializer.validated_data)
     return Response(answer.data, status=answer.status)
 
 
@@ -70,12 +72,16 @@ def stripe_event(request: HttpRequest) -> HttpResponse:
     event = json.loads(request.body)
     if event["object"] != "event":  # A thin event carries no object.
         return HttpResponse()
-    found = event["data"]["object"]
-    # A new intent has the same status as a failed one.
-    if found["object"] == "payment_intent" and event["type"] != "payment_intent.created":
-        if payment := Payment.objects.filter(pk=found["metadata"].get("payment")).first():
-            books.record_payment(payment.pk, found["id"], found["status"])
-    elif found["object"] == "refund" and Payment.objects.filter(intent=found["payment_intent"] or "").exists():
-        books.record_refund(found)
+    stripe_object = event["data"]["object"]
+    # Skip new intents, because they have the same status as failed ones.
+    if stripe_object["object"] == "payment_intent" and event["type"] != "payment_intent.created":
+        payment_id = stripe_object["metadata"].get("payment")
+        payment = Payment.objects.filter(pk=payment_id).first()
+        if payment is not None:
+            books.record_payment(payment.pk, stripe_object["id"], stripe_object["status"])
+    elif stripe_object["object"] == "refund":
+        intent_id = stripe_object["payment_intent"]
+        if intent_id and Payment.objects.filter(intent=intent_id).exists():
+            books.record_refund(stripe_object)
     checkout.STRIPE.answer(event)
     return HttpResponse()

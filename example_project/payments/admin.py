@@ -1,4 +1,4 @@
-"""The books, open to staff and closed to editing: money moves through the services only."""
+"""The admin. Payments are read-only here, so that money only moves through the ledger."""
 
 from __future__ import annotations
 
@@ -19,24 +19,25 @@ else:
     TabularInline = admin.TabularInline
 
 
-# A list of tokens that work is a list of passwords.
+# API tokens are as secret as passwords, so the admin does not list them.
 admin.site.unregister(TokenProxy)
 
 
 @admin.display(description="amount", ordering="amount")
-def money(row: Any) -> str:
-    account = row.charge.account if isinstance(row, Refund) else row.account
-    return format_money(row.amount, account.currency)
+def format_amount(row: Any) -> str:
+    if isinstance(row, Refund):
+        return format_money(row.amount, row.charge.account.currency)
+    return format_money(row.amount, row.account.currency)
 
 
-class ShowsMoney:
-    """Shows the amount as people read it, in place of its minor units."""
+class FormattedAmountMixin:
+    """Shows the amount as "35.00 EUR" instead of 3500."""
 
     exclude: Any = ("amount",)
-    readonly_fields: Any = (money,)
+    readonly_fields: Any = (format_amount,)
 
 
-class ReadOnly:
+class ReadOnlyMixin:
     def has_add_permission(self, request: HttpRequest, obj: Any = None) -> bool:
         return False
 
@@ -47,16 +48,16 @@ class ReadOnly:
         return False
 
 
-class EntryInline(ShowsMoney, ReadOnly, TabularInline):
+class EntryInline(FormattedAmountMixin, ReadOnlyMixin, TabularInline):
     model = LedgerEntry
 
 
-class RefundInline(ShowsMoney, ReadOnly, TabularInline):
+class RefundInline(FormattedAmountMixin, ReadOnlyMixin, TabularInline):
     model = Refund
 
 
 @admin.register(Account)
-class AccountAdmin(ReadOnly, ModelAdmin):
+class AccountAdmin(ReadOnlyMixin, ModelAdmin):
     list_display = ("name", "kind", "owner", "currency", "created_at")
     list_filter = ("kind", "currency")
     list_select_related = ("owner",)
@@ -64,8 +65,8 @@ class AccountAdmin(ReadOnly, ModelAdmin):
 
 
 @admin.register(Charge)
-class ChargeAdmin(ShowsMoney, ReadOnly, ModelAdmin):
-    list_display = ("id", "account", money, "status", "reference", "created_at")
+class ChargeAdmin(FormattedAmountMixin, ReadOnlyMixin, ModelAdmin):
+    list_display = ("id", "account", format_amount, "status", "reference", "created_at")
     list_filter = ("status", "currency")
     list_select_related = ("account",)
     search_fields = ("reference",)
@@ -73,8 +74,8 @@ class ChargeAdmin(ShowsMoney, ReadOnly, ModelAdmin):
 
 
 @admin.register(CardPayment)
-class CardPaymentAdmin(ShowsMoney, ReadOnly, ModelAdmin):
-    list_display = ("id", "account", money, "status", "reference", "processor_charge", "created_at")
+class CardPaymentAdmin(FormattedAmountMixin, ReadOnlyMixin, ModelAdmin):
+    list_display = ("id", "account", format_amount, "status", "reference", "processor_charge", "created_at")
     list_filter = ("status", "currency")
     list_select_related = ("account",)
     search_fields = ("reference", "processor_charge")
@@ -82,16 +83,16 @@ class CardPaymentAdmin(ShowsMoney, ReadOnly, ModelAdmin):
 
 @admin.register(Subscription)
 class SubscriptionAdmin(ModelAdmin):
-    """A customer's wish, not a movement of money: staff may note it down, and end it."""
+    """Staff may edit subscriptions, because that moves no money."""
 
-    list_display = ("account", money, "active")
+    list_display = ("account", format_amount, "active")
     list_filter = ("active",)
     list_select_related = ("account",)
     raw_id_fields = ("account",)
 
 
 @admin.register(Transfer)
-class TransferAdmin(ReadOnly, ModelAdmin):
+class TransferAdmin(ReadOnlyMixin, ModelAdmin):
     list_display = ("id", "kind", "charge", "card_payment", "memo", "created_at")
     list_filter = ("kind",)
     list_select_related = ("charge", "card_payment")

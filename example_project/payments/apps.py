@@ -6,5 +6,5 @@ class PaymentsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        # So that a task that is called here goes to the broker of the settings, whichever process this is.
+        # Load the Celery app in every process, so that tasks go to the configured broker.
         from .. import celery  # noqa: F401

@@ -1,4 +1,4 @@
-"""What customers pay each month. No request is behind it, and still each payment has a key."""
+"""Monthly billing: an operation that runs without an HTTP request."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from .operations import card_payment
 
 logger = logging.getLogger(__name__)
 
-# The operation of the API, under a key of ours. The reference names the subscription and the month.
-take = once(key="{reference}", name="payments.billing")(card_payment)
+# No client sends a key here, so the key is the reference, which names the subscription and the month.
+pay_once = once(key="{reference}", name="payments.billing")(card_payment)
 
 
 def bill(month: str) -> Iterator[tuple[Subscription, Answer | Exception]]:
-    """Take what is due for a month. Run it again after whatever befell it: nobody pays twice.
+    """Charge each active subscription, and yield it with its answer or error. A second run charges nobody twice.
 
     :param month: such as ``2026-12``.
     """
     for subscription in Subscription.objects.filter(active=True).select_related("account"):
         try:
-            answer = take(
+            answer = pay_once(
                 account=str(subscription.account_id),
                 amount=subscription.amount,
                 reference=f"subscription {subscription.pk}, {month}",
@@ -32,6 +32,6 @@ def bill(month: str) -> Iterator[tuple[Subscription, Answer | Exception]]:
             )
             yield subscription, answer
         except Exception as error:
-            # Of this one nobody knows yet, somebody else is at it, or it cannot be paid at all. The others can.
+            # One payment that fails, or whose outcome is unknown, must not stop the others.
             logger.exception("%s is not billed for %s.", subscription, month)
             yield subscription, error

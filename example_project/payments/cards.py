@@ -1,7 +1,7 @@
-"""What the business does about a card payment before and after the processor is asked, and never while it is.
+"""The database writes of a card payment. Nothing here calls the processor.
 
-One transaction a function. Money under way is in the books from the first of them on: the house holds it, and owes it
-to the world outside until the processor has taken it from the card. What the house holds is what is still open.
+``reserve`` moves the amount from the external account to the held account. When the processor has answered, ``record``
+moves it on to the customer, or ``cancel`` moves it back.
 """
 
 from __future__ import annotations
@@ -18,60 +18,58 @@ from .services import NotPossible
 
 
 @transaction.atomic
-def reserve(account: UUID | str, amount: int, *, reference: str = "", pk: UUID | None = None) -> CardPayment:
-    """Note that the processor is about to be asked."""
-    receiver = Account.objects.get(pk=account, kind=Account.Kind.CUSTOMER)
+def reserve(account_id: UUID | str, amount: int, *, reference: str = "", pk: UUID | None = None) -> CardPayment:
+    """Create a payment, before the processor is asked to charge the card."""
+    account = Account.objects.get(pk=account_id, kind=Account.Kind.CUSTOMER)
     payment = CardPayment.objects.create(
-        pk=pk or uuid4(), account=receiver, amount=amount, currency=receiver.currency, reference=reference
+        pk=pk or uuid4(), account=account, amount=amount, currency=account.currency, reference=reference
     )
-    external, held = _ends(payment)
+    external = Account.objects.house(Account.Kind.EXTERNAL, payment.currency)
+    held = Account.objects.house(Account.Kind.HELD, payment.currency)
     ledger.post(Transfer.Kind.RESERVE, {external: -amount, held: amount}, card_payment=payment)
     return payment
 
 
 @transaction.atomic
-def record(payment: UUID | str, charge: dict[str, Any]) -> CardPayment:
-    """The processor took the money: the account has it now.
+def record(payment_id: UUID | str, charge: dict[str, Any]) -> CardPayment:
+    """Credit the customer's account, after the processor has charged the card.
 
-    :param charge: the processor's own words.
-    :raises NotPossible: the payment has ended already.
+    :param charge: the processor's response.
+    :raises NotPossible: the payment is already settled.
     """
-    reserved = _reserved(payment)
-    _, held = _ends(reserved)
-    entries = {held: -reserved.amount, reserved.account: reserved.amount}
-    ledger.post(Transfer.Kind.CARD, entries, card_payment=reserved)
-    return _settled(reserved, CardPayment.Status.AUTHORISED, charge)
+    payment = _lock_reserved_payment(payment_id)
+    held = Account.objects.house(Account.Kind.HELD, payment.currency)
+    entries = {held: -payment.amount, payment.account: payment.amount}
+    ledger.post(Transfer.Kind.CARD, entries, card_payment=payment)
+    return _settle(payment, CardPayment.Status.AUTHORISED, charge)
 
 
 @transaction.atomic
-def give_back(payment: UUID | str, charge: dict[str, Any], status: CardPayment.Status) -> CardPayment:
-    """The money will not come: declined, or voided.
+def cancel(payment_id: UUID | str, charge: dict[str, Any], status: CardPayment.Status) -> CardPayment:
+    """Undo the reservation of a payment that was declined or voided.
 
-    :raises NotPossible: the payment has ended already.
+    :raises NotPossible: the payment is already settled.
     """
-    reserved = _reserved(payment)
-    external, held = _ends(reserved)
-    ledger.post(Transfer.Kind.RELEASE, {held: -reserved.amount, external: reserved.amount}, card_payment=reserved)
-    return _settled(reserved, status, charge)
+    payment = _lock_reserved_payment(payment_id)
+    external = Account.objects.house(Account.Kind.EXTERNAL, payment.currency)
+    held = Account.objects.house(Account.Kind.HELD, payment.currency)
+    ledger.post(Transfer.Kind.RELEASE, {held: -payment.amount, external: payment.amount}, card_payment=payment)
+    return _settle(payment, status, charge)
 
 
-def _ends(payment: CardPayment) -> tuple[Account, Account]:
-    external, held = (
-        Account.objects.house(kind, payment.currency) for kind in (Account.Kind.EXTERNAL, Account.Kind.HELD)
-    )
-    return external, held
+def _lock_reserved_payment(payment_id: UUID | str) -> CardPayment:
+    """Lock the payment until the transaction ends, and check that it is not settled yet."""
+    payments = CardPayment.objects.select_related("account")
+    payment = ledger.lock_rows(payments).get(pk=payment_id)
+    if payment.status != CardPayment.Status.RESERVED:
+        raise NotPossible(f"This card payment is {payment.status} already.")
+    return payment
 
 
-def _reserved(payment: UUID | str) -> CardPayment:
-    """The payment as nobody else can change it before the transaction ends."""
-    locked = ledger.locking(CardPayment.objects.select_related("account")).get(pk=payment)
-    if locked.status != CardPayment.Status.RESERVED:
-        raise NotPossible(f"This card payment is {locked.status} already.")
-    return locked
-
-
-def _settled(payment: CardPayment, status: CardPayment.Status, charge: dict[str, Any]) -> CardPayment:
-    payment.status, payment.settled_at = status, timezone.now()
+def _settle(payment: CardPayment, status: CardPayment.Status, charge: dict[str, Any]) -> CardPayment:
+    """Save the final status of the payment."""
+    payment.status = status
+    payment.settled_at = timezone.now()
     payment.processor_charge = charge.get("id")
     payment.decline_code = charge.get("decline_code") or ""
     payment.save(update_fields=("status", "settled_at", "processor_charge", "decline_code"))

@@ -1,4 +1,4 @@
-"""Rows for tests and for the demo. Money comes into being as it does in production: through the services."""
+"""Test data. The factories call the shop's own functions, so that the ledger stays balanced."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class UserFactory(DjangoModelFactory[User]):
     class Meta:
         model = User
 
-    # Not numbered: the demo may meet what an earlier run of it left in the same database.
+    # Random, because the database may still have the users of an earlier demo.
     username = LazyFunction(lambda: f"customer-{uuid4().hex[:12]}")
     email = LazyAttribute(lambda user: f"{user.username}@example.com")
 
@@ -36,7 +36,7 @@ class TokenFactory(DjangoModelFactory[Token]):
 
 
 class AccountFactory(DjangoModelFactory[Account]):
-    """A customer's account; ``funds`` is what was paid in."""
+    """A customer's account. ``funds`` is its opening balance."""
 
     class Meta:
         model = Account
@@ -114,7 +114,7 @@ class DeclinedCardPaymentFactory(CardPaymentFactory):
     def _create(cls, model_class: type[CardPayment], *args: Any, **kwargs: Any) -> CardPayment:
         payment = super()._create(model_class, *args, **kwargs)
         declined = {"id": f"ch_{uuid4().hex}", "decline_code": "card_declined"}
-        return cards.give_back(payment.pk, declined, CardPayment.Status.DECLINED)
+        return cards.cancel(payment.pk, declined, CardPayment.Status.DECLINED)
 
 
 class SubscriptionFactory(DjangoModelFactory[Subscription]):

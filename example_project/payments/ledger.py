@@ -15,7 +15,7 @@ Row = TypeVar("Row", bound=Model)
 
 
 class UnbalancedTransfer(ValueError):
-    """The entries would create or destroy money: a fault of the caller, never of a customer."""
+    """The entries would create or destroy money. This is a bug in the calling code."""
 
 
 class InsufficientFunds(Exception):
@@ -41,15 +41,17 @@ def post(
 ) -> Transfer:
     """Write one transfer.
 
-    :param entries: what each account receives, or gives where negative. They add up to zero, in one currency.
-    :raises InsufficientFunds: a customer's account does not hold what it should give.
-    :raises UnbalancedTransfer: the entries are not a transfer.
+    :param entries: the amount for each account, negative for an account that pays.
+    :raises InsufficientFunds: a customer's balance is too low.
+    :raises UnbalancedTransfer: the entries do not add up to zero in one currency.
     """
     if len(entries) < 2 or sum(entries.values()) != 0 or 0 in entries.values():
-        raise UnbalancedTransfer(f"A transfer takes from some accounts what it gives to others, not {entries!r}.")
-    if len({account.currency for account in entries}) != 1:
+        raise UnbalancedTransfer(f"A transfer needs non-zero entries that add up to zero, not {entries!r}.")
+    currencies = {account.currency for account in entries}
+    if len(currencies) != 1:
         raise UnbalancedTransfer("A transfer has one currency; an exchange is two transfers.")
-    _require_funds({account: -amount for account, amount in entries.items() if amount < 0})
+    _require_funds(entries)
+
     transfer = Transfer.objects.create(kind=kind, charge=charge, card_payment=card_payment, memo=memo)
     LedgerEntry.objects.bulk_create(
         LedgerEntry(transfer=transfer, account=account, amount=amount) for account, amount in entries.items()
@@ -58,13 +60,13 @@ def post(
 
 
 def balance(account: Account) -> int:
-    """What an account holds, added up from its entries."""
+    """Return the sum of the account's entries."""
     total: int = account.entries.aggregate(total=Coalesce(Sum("amount"), 0))["total"]
     return total
 
 
 def unbalanced_transfers() -> QuerySet[Transfer]:
-    """Transfers that are not transfers. Empty, or the ledger cannot be trusted."""
+    """Return the transfers whose entries do not add up to zero in one currency. There should be none."""
     sums = Transfer.objects.annotate(
         total=Coalesce(Sum("entries__amount"), 0),
         sides=Count("entries"),
@@ -77,22 +79,27 @@ def is_balanced() -> bool:
     return not unbalanced_transfers().exists()
 
 
-def locking(rows: QuerySet[Row]) -> QuerySet[Row]:
-    """Lock rows until the transaction ends, and no rows that are read with them, where the database can.
-
-    "No key" leaves a row open to foreign keys of new rows; a plain FOR UPDATE would wait for those.
-    """
+def lock_rows(rows: QuerySet[Row]) -> QuerySet[Row]:
+    """Apply the narrowest ``select_for_update`` that the database supports."""
     features = connection.features
-    of = ("self",) if features.has_select_for_update_of else ()
-    return rows.select_for_update(no_key=features.has_select_for_no_key_update, of=of)
+    # With no_key, other transactions can still insert rows that refer to the locked ones.
+    no_key = features.has_select_for_no_key_update
+    if features.has_select_for_update_of:
+        # Do not lock the rows that select_related() joins.
+        return rows.select_for_update(no_key=no_key, of=("self",))
+    return rows.select_for_update(no_key=no_key)
 
 
-def _require_funds(amounts: Mapping[Account, int]) -> None:
-    """Lock the customers among the givers until the transaction ends, and look at what they hold."""
-    customers = {account.pk: amount for account, amount in amounts.items() if account.kind == Account.Kind.CUSTOMER}
+def _require_funds(entries: Mapping[Account, int]) -> None:
+    """Lock the paying customers' accounts until the transaction ends, and check their balances."""
+    debits = {}
+    for account, amount in entries.items():
+        if account.kind == Account.Kind.CUSTOMER and amount < 0:
+            debits[account.pk] = -amount
+
     # Locks are taken in one order everywhere, so that two transfers in opposite directions cannot deadlock.
-    locked = locking(Account.objects.filter(pk__in=customers)).order_by("pk")
+    locked = lock_rows(Account.objects.filter(pk__in=debits)).order_by("pk")
     for account in locked:
-        missing = customers[account.pk] - balance(account)
+        missing = debits[account.pk] - balance(account)
         if missing > 0:
             raise InsufficientFunds(account, missing)

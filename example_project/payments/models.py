@@ -1,4 +1,4 @@
-"""What the API keeps. Money is an integer of minor units (cents), and only the ledger says where it is."""
+"""The shop's models. Amounts are integers in minor units, such as cents. Balances come from the ledger."""
 
 from __future__ import annotations
 
@@ -28,20 +28,21 @@ class AccountQuerySet(models.QuerySet["Account"]):
         return self.annotate(total=Coalesce(Sum("entries__amount"), 0))
 
     def house(self, kind: str, currency: str) -> Account:
-        """The house's account of a kind: one for each currency, opened by whoever needs it first."""
-        return self.get_or_create(kind=kind, currency=currency, defaults={"name": f"{kind} {currency}"})[0]
+        """Return the shop's own account of this kind and currency. It is created on first use."""
+        account, _ = self.get_or_create(kind=kind, currency=currency, defaults={"name": f"{kind} {currency}"})
+        return account
 
 
 class Account(models.Model):
-    """A place that money is in: a customer's, or one of the house's own at the other end."""
+    """A customer's account, or a house account: one that belongs to the shop itself."""
 
     class Kind(models.TextChoices):
         CUSTOMER = "customer"
         HELD = "held"
-        """Authorised and not captured yet, or under way from a card."""
+        """Holds authorised charges and reserved card payments."""
         REVENUE = "revenue"
         EXTERNAL = "external"
-        """The world outside: what was paid in comes from here, so its balance is negative."""
+        """Deposits and card payments come from this account, so its balance is negative."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     kind = models.CharField(max_length=8, choices=Kind, default=Kind.CUSTOMER)
@@ -74,15 +75,15 @@ class Account(models.Model):
 
 
 class Charge(models.Model):
-    """Money asked of a customer's account."""
+    """A payment from a customer's account to the shop."""
 
     class Status(models.TextChoices):
         DECLINED = "declined"
-        """The account did not hold the amount. Kept, because a customer asks why."""
+        """The balance was too low. The charge is kept, so that the customer can see it."""
         AUTHORISED = "authorised"
-        """Taken from the customer and held by the house."""
+        """The money has moved from the customer to the held account."""
         CAPTURED = "captured"
-        """The house's own."""
+        """The money is in the revenue account."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     account = models.ForeignKey(Account, on_delete=models.PROTECT, related_name="charges")
@@ -113,7 +114,7 @@ class Charge(models.Model):
 
 
 class Refund(models.Model):
-    """A captured charge given back, whole or in part."""
+    """A full or partial refund of a captured charge."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     charge = models.ForeignKey(Charge, on_delete=models.PROTECT, related_name="refunds")
@@ -129,7 +130,7 @@ class Refund(models.Model):
 
 
 class CardPayment(models.Model):
-    """Money on its way from a card to a customer's account, through a processor that is asked over the network."""
+    """A payment from a card into a customer's account, through the card processor."""
 
     class Status(models.TextChoices):
         RESERVED = "reserved"
@@ -138,7 +139,7 @@ class CardPayment(models.Model):
         """The processor took the money, and the account has it."""
         DECLINED = "declined"
         VOIDED = "voided"
-        """The processor gave back what it may have taken."""
+        """The payment was cancelled, and any charge of the card was undone."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     account = models.ForeignKey(Account, on_delete=models.PROTECT, related_name="card_payments")
@@ -173,7 +174,7 @@ class CardPayment(models.Model):
 
 
 class Subscription(models.Model):
-    """What a customer pays by card each month, without being asked again."""
+    """A card payment that repeats each month."""
 
     account = models.ForeignKey(Account, on_delete=models.PROTECT, related_name="subscriptions")
     amount = models.BigIntegerField()
@@ -191,7 +192,7 @@ class Subscription(models.Model):
 
 
 class Transfer(models.Model):
-    """One movement of money: entries that add up to nothing. Only ``ledger.post`` writes it."""
+    """One movement of money. Its entries add up to zero. Only ``ledger.post`` creates transfers."""
 
     class Kind(models.TextChoices):
         DEPOSIT = "deposit"
@@ -200,11 +201,11 @@ class Transfer(models.Model):
         REFUND = "refund"
         MOVE = "move"
         RESERVE = "reserve"
-        """Asked of a card, and not there yet."""
+        """A card payment has started."""
         CARD = "card"
-        """Arrived from a card."""
+        """A card payment has succeeded."""
         RELEASE = "release"
-        """Will not arrive."""
+        """A card payment was declined or voided."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     kind = models.CharField(max_length=8, choices=Kind)
@@ -223,7 +224,7 @@ class Transfer(models.Model):
 
 
 class LedgerEntry(models.Model):
-    """One side of a transfer: what an account received, or, negative, what it gave."""
+    """One side of a transfer. The amount is negative for the account that pays."""
 
     transfer = models.ForeignKey(Transfer, on_delete=models.PROTECT, related_name="entries")
     account = models.ForeignKey(Account, on_delete=models.PROTECT, related_name="entries")

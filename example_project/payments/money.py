@@ -1,8 +1,8 @@
-"""Amounts as people read them. The books and the API count in minor units."""
+"""Formats amounts for display. The database and the API use minor units, such as cents."""
 
 from decimal import Decimal
 
-# ISO 4217. Other currencies have two.
+# The number of decimal places, from ISO 4217. Other currencies have two.
 _DECIMALS = {
     **dict.fromkeys(("BIF", "CLP", "DJF", "GNF", "ISK", "JPY", "KMF", "KRW"), 0),
     **dict.fromkeys(("PYG", "RWF", "UGX", "VND", "VUV", "XAF", "XOF", "XPF"), 0),
@@ -12,4 +12,6 @@ _DECIMALS = {
 
 def format_money(minor_units: int, currency: str) -> str:
     """Return ``35.00 EUR`` for 3500 cents."""
-    return f"{Decimal(minor_units).scaleb(-_DECIMALS.get(currency, 2))} {currency}"
+    decimals = _DECIMALS.get(currency, 2)
+    amount = Decimal(minor_units).scaleb(-decimals)
+    return f"{amount} {currency}"

@@ -1,9 +1,13 @@
-"""A payment by card: what survives a kill at any line, an answer that never comes, and being asked for twice."""
+"""A card payment that charges the card once, even if the worker is killed or the processor does not answer.
+
+Begin with ``card_payment``. It is an operation: a function that stores the result of each step. If it is interrupted,
+the client's retry or the sweeper (a periodic job) runs it again from the top. A finished step then returns its stored
+result instead of running again.
+"""
 
 from __future__ import annotations
 
 from datetime import timedelta
-from functools import partial
 from typing import Any
 from uuid import UUID, uuid5
 
@@ -19,71 +23,97 @@ from .serializers import CardPaymentSerializer
 
 
 def look_up(record: Record) -> Happened | DidNotHappen | Unknown:
-    """Ask the processor what became of a request that it did not answer.
-
-    First by the key that it was sent under. Keys are forgotten after a day, and the reference is not: it is the number
-    of our payment, so it stands for this request and no other one.
-    """
-    key, reserved = record.progress.open_call.key, record.progress.step("reserve")
-    charges = processor.look_up(key=key) or processor.look_up(reference=reserved.result)
+    """Ask the processor whether it has charged the card. This is called when the outcome of "authorise" is unknown."""
+    charges = processor.look_up(key=record.progress.open_call.key)
+    if not charges:
+        # The processor forgets a key after a day, but keeps the reference, which is the id of our payment.
+        payment_id = record.progress.step("reserve").result
+        charges = processor.look_up(reference=payment_id)
     if not charges:
         return DidNotHappen()
-    charge = next((each for each in charges if each["status"] == "succeeded"), charges[-1])
-    if charge["status"] not in ("succeeded", "declined"):
-        return Unknown(f"the processor has the charge as {charge['status']}")
-    return Happened(charge, declined=charge["status"] == "declined")
+
+    for charge in charges:
+        if charge["status"] == "succeeded":
+            return Happened(charge)
+
+    latest = charges[-1]
+    if latest["status"] == "declined":
+        return Happened(latest, declined=True)
+    return Unknown(f"the processor has the charge as {latest['status']}")
 
 
 @operation(
     "payments.card_payment",
+    # The processor charges once for each key, and remembers a key for a day. So a call can safely be sent again.
     downstream_takes_keys=True,
     downstream_retention=timedelta(days=1),
     resolver=look_up,
     call_timeout=timedelta(seconds=settings.PROCESSOR_TIMEOUT),
 )
 def card_payment(op: Op, *, account: str, amount: int, reference: str, card: str) -> Answer:
-    """Reserve, authorise, record. Each line is done once, whoever runs this and however often."""
-    payment = op.phase("reserve", lambda: str(cards.reserve(account, amount, reference=reference, pk=_number(op)).pk))
+    """Charge a card, and credit the amount to the account with the id ``account``."""
+
+    def reserve() -> str:
+        payment = cards.reserve(account, amount, reference=reference, pk=_make_payment_id(op))
+        return str(payment.pk)
+
+    # 1. Save the payment. A phase is a database transaction.
+    payment_id = op.phase("reserve", reserve)
+
+    # 2. Charge the card. A call runs outside any transaction, and gets the same key on each attempt.
+    # If the outcome stays unknown, the operation stops here, and the client gets 503.
     try:
-        charge = op.call("authorise", partial(authorise, payment, card, op.call_timeout))
+        charge = op.call("authorise", lambda key: authorise(payment_id, card, op.call_timeout, key))
     except Declined as declined:
-        return op.finish(partial(_give_back, payment, declined.result), status=402)
-    return op.finish(partial(_record, payment, charge), headers=[("Location", _path(payment))])
+        declined_charge = declined.result
+        return op.finish(lambda: _record_decline(payment_id, declined_charge), status=402)
+
+    # 3. Credit the account. The same transaction stores the response, which every retry gets from now on.
+    # The URL has no host, because there is no request when the sweeper runs this.
+    location = reverse("card-payment-detail", args=[payment_id])
+    return op.finish(lambda: _record_success(payment_id, charge), headers=[("Location", location)])
 
 
-def _number(op: Op) -> UUID:
-    """The number of the payment, which the processor gets. It is the same again if a failover loses the payment."""
-    number = UUID(op.derived_key("reserve"))
-    while CardPayment.objects.filter(pk=number).exists():  # An expired key may be used for a new payment.
-        number = uuid5(number, "next")
-    return number
+def _make_payment_id(op: Op) -> UUID:
+    """Return an id that is the same for each attempt, even if a database failover has lost the payment's row.
 
-
-def authorise(payment: str, card: str, timeout: float, key: str) -> dict[str, Any]:
-    """Ask the processor for the money of a payment.
-
-    Only a refused card is a decline. An invalid request is our bug, so the payment is held.
+    The processor gets this id as the reference, and would refuse the same key with another reference.
     """
-    asked = CardPayment.objects.get(pk=payment)
+    payment_id = UUID(op.derived_key("reserve"))
+    while CardPayment.objects.filter(pk=payment_id).exists():  # An expired key may be used for a new payment.
+        payment_id = uuid5(payment_id, "next")
+    return payment_id
+
+
+def authorise(payment_id: str, card: str, timeout: float, key: str) -> dict[str, Any]:
+    """Ask the processor to charge the card.
+
+    Only a refused card is a decline. After any other error, the payment stays reserved until a retry, the sweeper or a
+    person settles it.
+    """
+    payment = CardPayment.objects.get(pk=payment_id)
     try:
         return processor.charge(
-            amount=asked.amount, currency=asked.currency, reference=payment, card=card, key=key, timeout=timeout
+            amount=payment.amount,
+            currency=payment.currency,
+            reference=payment_id,
+            card=card,
+            key=key,
+            timeout=timeout,
         )
     except processor.Declined as declined:
         raise Declined(declined.result) from declined
 
 
-def _record(payment: str, charge: dict[str, Any]) -> dict[str, Any]:
-    recorded = cards.record(payment, charge)
-    # A mail cannot be rolled back, so it is not sent here: it is written down, in the transaction of what it tells.
-    stage(tasks.receipt, payment=payment)
-    return CardPaymentSerializer(recorded).data
+def _record_success(payment_id: str, charge: dict[str, Any]) -> dict[str, Any]:
+    """Credit the account, queue the receipt, and return the body of the response."""
+    payment = cards.record(payment_id, charge)
+    # An email cannot be rolled back. stage() saves the task in this transaction, and it is sent after the commit.
+    stage(tasks.receipt, payment=payment_id)
+    return CardPaymentSerializer(payment).data
 
 
-def _give_back(payment: str, charge: dict[str, Any]) -> dict[str, Any]:
-    return CardPaymentSerializer(cards.give_back(payment, charge, CardPayment.Status.DECLINED)).data
-
-
-def _path(payment: str) -> str:
-    # Without a host: nobody's request is at hand where a sweeper finishes what a killed worker began.
-    return reverse("card-payment-detail", args=[payment])
+def _record_decline(payment_id: str, charge: dict[str, Any]) -> dict[str, Any]:
+    """Undo the reservation, and return the body of the response."""
+    payment = cards.cancel(payment_id, charge, CardPayment.Status.DECLINED)
+    return CardPaymentSerializer(payment).data

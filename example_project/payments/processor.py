@@ -1,6 +1,6 @@
-"""The card processor as this API sees it: a request that may take long, and an answer that may never come.
+"""The HTTP client for the card processor.
 
-Nothing here is tried twice. Who retries has to know under which key, and whether it is still its turn.
+It never retries. The operation in ``operations.py`` decides when a request may be sent again.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ import httpx
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-# What this processor says where it has done nothing, or recorded a no. Any other error leaves it open.
-DEFINITE = frozenset({400, 402, 404, 409, 422})
+# With these statuses, the processor has certainly not moved money. After any other error, it may have.
+REFUSAL_STATUSES = frozenset({400, 402, 404, 409, 422})
 
 
 class Declined(Exception):
-    """The processor answered no: as definite as a yes, and as little to be asked again."""
+    """The card was declined. This answer is final."""
 
     def __init__(self, result: dict[str, Any]) -> None:
         super().__init__(result)
@@ -29,58 +29,62 @@ class Declined(Exception):
 
 
 class Refused(Exception):
-    """The processor answered that the request is wrong, and did nothing. Sent again it is as wrong."""
+    """The processor rejected the request as invalid, and did nothing. A retry would fail too."""
 
 
 class ProcessorUnavailable(Exception):
-    """No answer, or none that says what happened: the money may have been taken or not."""
+    """The processor gave no clear answer. The card may or may not have been charged."""
 
 
 def charge(
     *, amount: int, currency: str, reference: str, key: str, timeout: float, card: str | None = None
 ) -> dict[str, Any]:
-    """Take money from a card, once for each key.
+    """Charge a card. The processor does that once for each key.
 
-    :param timeout: in seconds, for each step of the exchange: to connect, to send, to wait for the answer.
-    :raises Declined: by the card's bank.
-    :raises Refused: the parameters are wrong, or the key was sent with others.
-    :raises ProcessorUnavailable: nobody knows yet what happened.
+    :param timeout: the seconds allowed for each of connecting, sending and waiting for the response.
+    :raises Declined: the bank declined the card.
+    :raises Refused: the parameters are invalid, or the key was used with other parameters.
+    :raises ProcessorUnavailable: the outcome is unknown.
     """
     parameters = {"amount": amount, "currency": currency, "reference": reference}
     if card is not None:
         parameters["card"] = card
-    return _ask("POST", "/charges", timeout, json=parameters, headers={"Idempotency-Key": key})
+    return _send_request("POST", "/charges", timeout, json=parameters, headers={"Idempotency-Key": key})
 
 
 def look_up(*, key: str | None = None, reference: str | None = None, timeout: float = 10.0) -> list[dict[str, Any]]:
-    """The charges that the processor knows of, declined ones too.
+    """Return the charges with this key or reference, including declined ones.
 
-    None found is no proof that none will be: the request that makes one may be on its way still.
+    Even if there are none, a slow request may still create one later.
 
-    :raises ProcessorUnavailable: as for a charge.
+    :raises ProcessorUnavailable: the processor gave no clear answer.
     """
-    query = {name: value for name, value in (("key", key), ("reference", reference)) if value is not None}
-    charges: list[dict[str, Any]] = _ask("GET", "/charges", timeout, params=query)["charges"]
+    query = {}
+    if key is not None:
+        query["key"] = key
+    if reference is not None:
+        query["reference"] = reference
+    charges: list[dict[str, Any]] = _send_request("GET", "/charges", timeout, params=query)["charges"]
     return charges
 
 
 def void(charge_id: str, *, timeout: float = 10.0) -> dict[str, Any]:
-    """Give the money of a charge back. Again is no harm.
+    """Undo a charge. It is safe to call this twice.
 
     :raises Refused: there is no such charge, or it was declined.
-    :raises ProcessorUnavailable: as for a charge.
+    :raises ProcessorUnavailable: the outcome is unknown.
     """
-    return _ask("POST", f"/charges/{charge_id}/void", timeout)
+    return _send_request("POST", f"/charges/{charge_id}/void", timeout)
 
 
-def _ask(method: str, path: str, timeout: float, **request: Any) -> dict[str, Any]:
+def _send_request(method: str, path: str, timeout: float, **request: Any) -> dict[str, Any]:
     if not settings.PROCESSOR_URL:
         raise ImproperlyConfigured("PROCESSOR_URL is not set: there is no card processor to ask.")
     try:
-        # Without the environment: a proxy that is set for the world outside does not know our ports.
-        with httpx.Client(trust_env=False, verify=_tls(), timeout=timeout) as client:
+        # Ignore HTTP_PROXY, because the example's processor runs on this machine.
+        with httpx.Client(trust_env=False, verify=_get_ssl_context(), timeout=timeout) as client:
             response = client.request(method, settings.PROCESSOR_URL + path, **request)
-        if not response.is_success and response.status_code not in DEFINITE:
+        if not response.is_success and response.status_code not in REFUSAL_STATUSES:
             raise ProcessorUnavailable(f"{method} {path}: {response.status_code}")
         result: dict[str, Any] = response.json()
     except (httpx.RequestError, ValueError) as error:
@@ -93,6 +97,6 @@ def _ask(method: str, path: str, timeout: float, **request: Any) -> dict[str, An
 
 
 @cache
-def _tls() -> ssl.SSLContext:
-    """Once a process: to read all certificates takes longer than a call."""
+def _get_ssl_context() -> ssl.SSLContext:
+    """Return the SSL context. It is cached, because loading the certificates takes longer than a request."""
     return httpx.create_ssl_context(trust_env=False)

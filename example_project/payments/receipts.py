@@ -1,9 +1,8 @@
-"""What a customer gets by mail. No transaction can hold it, so its task is staged."""
+"""The receipt for a card payment. Sending an email is a call to another system, so this is an operation too."""
 
 from __future__ import annotations
 
 from datetime import timedelta
-from functools import partial
 
 from django.conf import settings
 from django.core.mail import EmailMessage
@@ -18,25 +17,26 @@ from .money import format_money
 @once(key="{payment}")
 @operation(
     "payments.receipt",
-    # A mail server takes no keys. The key becomes the number of the message instead, by which mail programs know one
-    # that came twice; and a receipt that comes twice is better than none.
+    # A mail server has no idempotency keys, but a second receipt is better than none, so allow sending it again.
+    # The key goes into the Message-ID, by which mail programs can recognise a duplicate.
     downstream_takes_keys=True,
     call_timeout=timedelta(seconds=settings.MAIL_TIMEOUT),
 )
 def receipt(op: Op, *, payment: str) -> Answer:
-    """Mail the owner of an account what was taken from the card."""
-    op.call("mail", partial(_mail, payment))
+    """Email a receipt to the owner of the account. The key is the id of the payment."""
+    op.call("mail", lambda key: _send_email(payment, key))
     return op.finish(lambda: {"payment": payment}, status=200)
 
 
-def _mail(payment: str, key: str) -> None:
-    paid = CardPayment.objects.select_related("account__owner").get(pk=payment)
-    owner = paid.account.owner
+def _send_email(payment_id: str, key: str) -> None:
+    payment = CardPayment.objects.select_related("account__owner").get(pk=payment_id)
+    owner = payment.account.owner
     if owner is None or not owner.email:
         return
-    EmailMessage(
-        f"Your payment of {format_money(paid.amount, paid.currency)}",
-        f"We have received your payment for {paid.account.name}. Reference: {paid.reference or paid.pk}",
+    message = EmailMessage(
+        subject=f"Your payment of {format_money(payment.amount, payment.currency)}",
+        body=f"We have received your payment for {payment.account.name}. Reference: {payment.reference or payment.pk}",
         to=[owner.email],
         headers={"Message-ID": f"<{key}@example.com>"},
-    ).send()
+    )
+    message.send()

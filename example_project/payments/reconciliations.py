@@ -1,4 +1,4 @@
-"""What is probably one intent under two keys. ``manage.py idempotency reconcile`` lists it, for a person to look at."""
+"""Rules that find a payment sent twice, with two keys. ``manage.py idempotency reconcile`` uses them."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from django_idempotency.monitoring.reconciling import Reconciliation
 
 from .models import CardPayment, Charge
 
-# A client that has lost its key asks again at once, or when its user does. The same order next month is another one.
-_WITHIN = timedelta(hours=1)
+# A client that has lost its key tries again soon. The same order a month later is a new purchase.
+DUPLICATE_WINDOW = timedelta(hours=1)
 
 RECONCILIATIONS = [
     Reconciliation(
         CardPayment,
         fields=["account", "amount", "currency", "reference"],
-        window=_WITHIN,
+        window=DUPLICATE_WINDOW,
         where=Q(status=CardPayment.Status.AUTHORISED) & ~Q(reference=""),
     ),
     Reconciliation(
         Charge,
         fields=["account", "amount", "currency", "reference"],
-        window=_WITHIN,
+        window=DUPLICATE_WINDOW,
         where=~Q(status=Charge.Status.DECLINED) & ~Q(reference=""),
     ),
 ]

@@ -1,4 +1,4 @@
-"""The API's words for the models, and what it accepts."""
+"""The serializers of the API. Those named ``…Request`` validate input."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from rest_framework import serializers
 from .models import Account, CardPayment, Charge, Refund, Transfer, currency_code
 
 LARGEST_AMOUNT = 10**12
-"""In minor units. Far above any real payment, and far below where a sum of many would leave 64 bits."""
+"""In minor units. The limit keeps sums of many amounts within a 64-bit integer."""
 
 
 class AmountField(serializers.IntegerField):
@@ -46,8 +46,9 @@ class ChargeSerializer(serializers.ModelSerializer[Charge]):
 
 
 class CardPaymentSerializer(serializers.ModelSerializer[CardPayment]):
-    """What an operation seals is JSON, which knows no UUID: hence the field of the key."""
+    """A card payment."""
 
+    # pk_field turns the UUID into a string, because an operation stores its response as JSON.
     account = serializers.PrimaryKeyRelatedField[Account](read_only=True, pk_field=serializers.UUIDField())
 
     class Meta:

@@ -1,4 +1,4 @@
-"""What the business does: one transaction a function, and no word of HTTP or of idempotency keys."""
+"""The business logic. Each function is one transaction, and needs no code for idempotency."""
 
 from __future__ import annotations
 
@@ -10,59 +10,72 @@ from .models import Account, Charge, Refund, Transfer
 
 
 class NotPossible(Exception):
-    """The request is well formed, but what it names is not in a state that allows it."""
+    """The state of the charge or payment does not allow this action."""
 
 
 @transaction.atomic
 def charge(account: Account, amount: int, *, reference: str = "", capture: bool = True) -> Charge:
-    """Take money from a customer's account, for good or (``capture=False``) on hold.
+    """Charge a customer's account. With ``capture=False``, only hold the money.
 
-    A decline is an answer and not an error: it comes back as a charge, so that it stays on record.
+    If the balance is too low, return a declined charge. An exception would roll its row back.
     """
-    made = Charge.objects.create(
+    if capture:
+        status = Charge.Status.CAPTURED
+        captured_at = timezone.now()
+        target_kind = Account.Kind.REVENUE
+    else:
+        status = Charge.Status.AUTHORISED
+        captured_at = None
+        target_kind = Account.Kind.HELD
+
+    new_charge = Charge.objects.create(
         account=account,
         amount=amount,
         currency=account.currency,
         reference=reference,
-        status=Charge.Status.CAPTURED if capture else Charge.Status.AUTHORISED,
-        captured_at=timezone.now() if capture else None,
+        status=status,
+        captured_at=captured_at,
     )
-    taker = Account.objects.house(Account.Kind.REVENUE if capture else Account.Kind.HELD, account.currency)
+    target = Account.objects.house(target_kind, account.currency)
     try:
-        ledger.post(Transfer.Kind.CHARGE, {account: -amount, taker: amount}, charge=made)
+        ledger.post(Transfer.Kind.CHARGE, {account: -amount, target: amount}, charge=new_charge)
     except ledger.InsufficientFunds:
-        made.status, made.captured_at = Charge.Status.DECLINED, None
-        made.save(update_fields=("status", "captured_at"))
-    return made
+        new_charge.status = Charge.Status.DECLINED
+        new_charge.captured_at = None
+        new_charge.save(update_fields=("status", "captured_at"))
+    return new_charge
 
 
 @transaction.atomic
 def capture(charge: Charge) -> Charge:
-    """Make held money the house's own.
+    """Move the money of an authorised charge to the shop's revenue.
 
-    :raises NotPossible: nothing is held for this charge.
+    :raises NotPossible: the charge is declined or already captured.
     """
-    charge = _locked(charge)
+    charge = _lock_charge(charge)
     if charge.status != Charge.Status.AUTHORISED:
         raise NotPossible(f"Only an authorised charge can be captured; this one is {charge.status}.")
-    held, revenue = (Account.objects.house(kind, charge.currency) for kind in (Account.Kind.HELD, Account.Kind.REVENUE))
+    held = Account.objects.house(Account.Kind.HELD, charge.currency)
+    revenue = Account.objects.house(Account.Kind.REVENUE, charge.currency)
     ledger.post(Transfer.Kind.CAPTURE, {held: -charge.amount, revenue: charge.amount}, charge=charge)
-    charge.status, charge.captured_at = Charge.Status.CAPTURED, timezone.now()
+    charge.status = Charge.Status.CAPTURED
+    charge.captured_at = timezone.now()
     charge.save(update_fields=("status", "captured_at"))
     return charge
 
 
 @transaction.atomic
 def refund(charge: Charge, amount: int | None = None) -> Refund:
-    """Give a captured charge back: ``amount``, or all that is left of it.
+    """Refund ``amount`` of a captured charge, or by default all that is left of it.
 
     :raises NotPossible: the charge was never captured, or less than that is left.
     """
-    charge = _locked(charge)
+    charge = _lock_charge(charge)
     if charge.status != Charge.Status.CAPTURED:
         raise NotPossible(f"Only a captured charge can be refunded; this one is {charge.status}.")
     left = charge.amount - charge.refunded
-    amount = left if amount is None else amount
+    if amount is None:
+        amount = left
     if not 0 < amount <= left:
         raise NotPossible(f"{left} of the charge is left to refund.")
     revenue = Account.objects.house(Account.Kind.REVENUE, charge.currency)
@@ -72,19 +85,20 @@ def refund(charge: Charge, amount: int | None = None) -> Refund:
 
 @transaction.atomic
 def deposit(account: Account, amount: int, *, memo: str = "") -> Transfer:
-    """Money arrives from outside."""
+    """Credit an account with money from outside the shop."""
     external = Account.objects.house(Account.Kind.EXTERNAL, account.currency)
     return ledger.post(Transfer.Kind.DEPOSIT, {external: -amount, account: amount}, memo=memo)
 
 
 def move(source: Account, target: Account, amount: int, *, memo: str = "") -> Transfer:
-    """Money changes places between two accounts of one currency.
+    """Move money between two accounts with the same currency.
 
-    :raises ledger.InsufficientFunds: the source does not hold it.
+    :raises ledger.InsufficientFunds: the balance of the source is too low.
     """
     return ledger.post(Transfer.Kind.MOVE, {source: -amount, target: amount}, memo=memo)
 
 
-def _locked(charge: Charge) -> Charge:
-    """The charge as it is now, and as nobody else can change it before the transaction ends."""
-    return ledger.locking(Charge.objects.select_related("account")).get(pk=charge.pk)
+def _lock_charge(charge: Charge) -> Charge:
+    """Reload the charge, and lock it until the transaction ends."""
+    charges = Charge.objects.select_related("account")
+    return ledger.lock_rows(charges).get(pk=charge.pk)

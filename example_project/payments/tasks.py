@@ -1,4 +1,4 @@
-"""What Celery does for the example: it mails receipts."""
+"""The Celery task that sends receipts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,11 @@ from django_idempotency.tasks import IdempotentTask
 
 from . import receipts
 
-# Tried again after any error: this message is all that is left of the job, and Celery acknowledges what failed.
-receipt = shared_task(
-    base=IdempotentTask, name="payments.receipt", autoretry_for=(Exception,), give_up_after=timedelta(days=7)
-)(receipts.receipt)
+make_task = shared_task(
+    base=IdempotentTask,
+    name="payments.receipt",
+    # Celery drops a task that fails, so retry after any error. Otherwise the receipt would be lost.
+    autoretry_for=(Exception,),
+    give_up_after=timedelta(days=7),
+)
+receipt = make_task(receipts.receipt)

@@ -1,4 +1,11 @@
-"""The API for customers. What makes retries safe is the mixin and the decorators, and nothing else here."""
+"""The API for customers. ``IdempotencyMixin`` and ``@idempotent`` make its views safe to retry.
+
+The views show the three modes:
+
+- ATOMIC, the default, for a view that only writes to the database: ``ChargeViewSet.create``.
+- LEASED, for a slow view: ``ChargeViewSet.capture``.
+- PHASED, for a view that calls another system: ``CardPaymentViewSet.create``.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +53,7 @@ class Conflict(APIException):
 class AccountViewSet(
     IdempotencyMixin, PreconditionMixin, mixins.UpdateModelMixin, viewsets.ReadOnlyModelViewSet[Account]
 ):
-    """The caller's own accounts. With If-Match, a new name does not overwrite one that the caller has not seen."""
+    """The user's accounts. With an If-Match header, an update fails if the account has changed meanwhile."""
 
     serializer_class = AccountSerializer
     idempotency_policy = IdempotencyPolicy(methods=["PUT", "PATCH"], compact=True)
@@ -57,9 +64,18 @@ class AccountViewSet(
     @action(detail=True, methods=["post"], url_path="top-up")
     @idempotent(mode=IdempotencyMode.PHASED)
     def top_up(self, request: Request, pk: str | None = None) -> Response:
-        """The payment of ``CardPaymentViewSet`` again, with the account in the URL."""
-        asked = _validated(TopUpRequest(data=request.data))
-        answer = card_payment(account=str(self.get_object().pk), **asked)
+        """Pay by card into this account. An action can have another mode than its viewset."""
+        serializer = TopUpRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+        data = serializer.validated_data
+
+        account = self.get_object()
+        answer = card_payment(
+            account=str(account.pk),
+            amount=data["amount"],
+            card=data["card"],
+            reference=data["reference"],
+        )
         return Response(answer.data, status=answer.status)
 
 
@@ -70,41 +86,40 @@ class ChargeViewSet(
     mixins.ListModelMixin,
     viewsets.GenericViewSet[Charge],
 ):
-    """Charges of the caller's own accounts. Others' do not exist as far as the caller can tell (404)."""
+    """The charges of the user's accounts. For another user's charge, the response is 404."""
 
     serializer_class = ChargeSerializer
 
     def get_queryset(self) -> QuerySet[Charge]:
-        own = Account.objects.owned_by(self.request.user)
-        return Charge.objects.filter(account__in=own).prefetch_related("refunds")
+        accounts = Account.objects.owned_by(self.request.user)
+        return Charge.objects.filter(account__in=accounts).prefetch_related("refunds")
 
     def create(self, request: Request, *args: Any, **kwargs: Any) -> Response:
-        """Charge an account. Declined for want of funds: 402, with the declined charge as its body.
+        """Charge an account. If its balance is too low, respond with 402 and the declined charge.
 
-        The decline is *returned*. It is a result, sealed together with its row, and every retry hears it.
-        Raised, it would be answered and replayed just the same, but its row would be undone: see ``move``.
+        The view returns the 402, so the declined charge is saved. Raising it, as ``move`` does, would roll the charge
+        back. Either way, a retry gets the same response.
         """
-        asked = _validated(ChargeRequest(data=request.data))
-        account = _own_account(request, asked["account"])
-        if asked["currency"] != account.currency:
+        serializer = ChargeRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+        data = serializer.validated_data
+
+        account = _get_account_or_404(request, data["account"])
+        if data["currency"] != account.currency:
             raise ValidationError({"currency": f"The account is kept in {account.currency}."})
-        charge = services.charge(
-            account, asked["amount"], reference=asked.get("reference", ""), capture=asked["capture"]
-        )
-        declined = charge.status == Charge.Status.DECLINED
-        data = self.get_serializer(charge).data
-        return Response(
-            data,
-            status=status.HTTP_402_PAYMENT_REQUIRED if declined else status.HTTP_201_CREATED,
-            headers=self.get_success_headers(data),
-        )
+        charge = services.charge(account, data["amount"], reference=data.get("reference", ""), capture=data["capture"])
+        body = self.get_serializer(charge).data
+        headers = self.get_success_headers(body)
+        if charge.status == Charge.Status.DECLINED:
+            return Response(body, status=status.HTTP_402_PAYMENT_REQUIRED, headers=headers)
+        return Response(body, status=status.HTTP_201_CREATED, headers=headers)
 
     @action(detail=True, methods=["post"])
     @idempotent(mode=IdempotencyMode.LEASED)
     def capture(self, request: Request, pk: str | None = None) -> Response:
-        """Take the money that a charge holds.
+        """Capture an authorised charge.
 
-        Slow at real processors, hence LEASED: a duplicate is told so at once and does not queue.
+        In the mode LEASED, a duplicate request gets 409 at once instead of waiting for this one.
         """
         try:
             charge = services.capture(self.get_object())
@@ -114,11 +129,14 @@ class ChargeViewSet(
 
     @action(detail=True, methods=["post"])
     def refund(self, request: Request, pk: str | None = None) -> Response:
-        """Give a charge back, whole or in part. Under the policy of the viewset, as ``create`` is."""
+        """Refund all or part of a charge. The mixin protects this action too, so it needs no decorator."""
         charge = self.get_object()
-        asked = _validated(RefundRequest(data=request.data))
+        serializer = RefundRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+        data = serializer.validated_data
+
         try:
-            refund = services.refund(charge, asked.get("amount"))
+            refund = services.refund(charge, data.get("amount"))
         except services.NotPossible as error:
             raise Conflict(str(error)) from error
         return Response(RefundSerializer(refund).data, status=status.HTTP_201_CREATED)
@@ -131,9 +149,9 @@ class CardPaymentViewSet(
     mixins.ListModelMixin,
     viewsets.GenericViewSet[CardPayment],
 ):
-    """Payments by card into the caller's own accounts.
+    """Card payments into the user's accounts.
 
-    PHASED, since the card's processor is a system of its own: it cannot be rolled back, and it may not answer.
+    The mode is PHASED, because a call to the card processor cannot be rolled back.
     """
 
     serializer_class = CardPaymentSerializer
@@ -143,39 +161,44 @@ class CardPaymentViewSet(
         return CardPayment.objects.filter(account__in=Account.objects.owned_by(self.request.user))
 
     def create(self, request: Request, *args: Any, **kwargs: Any) -> Response:
-        """Take money from a card. Declined: 402, with the payment as its body."""
-        asked = _validated(CardPaymentRequest(data=request.data))
-        account = _own_account(request, asked.pop("account"))
-        if asked.pop("currency") != account.currency:
+        """Charge a card. If it is declined, respond with 402 and the declined payment."""
+        serializer = CardPaymentRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+        data = serializer.validated_data
+
+        account = _get_account_or_404(request, data["account"])
+        if data["currency"] != account.currency:
             raise ValidationError({"currency": f"The account is kept in {account.currency}."})
-        answer = card_payment(account=str(account.pk), **asked)
+        answer = card_payment(
+            account=str(account.pk),
+            amount=data["amount"],
+            card=data["card"],
+            reference=data["reference"],
+        )
         return Response(answer.data, status=answer.status)
 
 
 @idempotent
 @api_view(["POST"])
 def move(request: Request) -> Response:
-    """Move money between the caller's own accounts.
+    """Move money between two of the user's accounts.
 
-    Want of funds is *raised* here: 402 again, and replayed to retries again, but the books know nothing of
-    it, since what a view wrote before it raised is rolled back.
+    If the balance is too low, the view raises an exception. Its writes are rolled back, and a retry gets the same 402.
     """
-    asked = _validated(MoveRequest(data=request.data))
-    source, target = (_own_account(request, asked[side]) for side in ("from_account", "to_account"))
+    serializer = MoveRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    data = serializer.validated_data
+
+    source = _get_account_or_404(request, data["from_account"])
+    target = _get_account_or_404(request, data["to_account"])
     if source.currency != target.currency:
         raise ValidationError({"to_account": f"Kept in {target.currency}, and the other in {source.currency}."})
     try:
-        transfer = services.move(source, target, asked["amount"], memo=asked.get("memo", ""))
+        transfer = services.move(source, target, data["amount"], memo=data.get("memo", ""))
     except ledger.InsufficientFunds as error:
         raise PaymentRequired(str(error)) from error
     return Response(TransferSerializer(transfer).data, status=status.HTTP_201_CREATED)
 
 
-def _own_account(request: Request, pk: UUID) -> Account:
+def _get_account_or_404(request: Request, pk: UUID) -> Account:
     return get_object_or_404(Account.objects.owned_by(request.user), pk=pk)
-
-
-def _validated(serializer: Any) -> dict[str, Any]:
-    serializer.is_valid(raise_exception=True)
-    validated: dict[str, Any] = serializer.validated_data
-    return validated

@@ -1,7 +1,7 @@
-"""What payment providers send, to plain Django views: no DRF, no user, a signature in place of a token.
+"""A webhook for payment providers, as a plain Django view. A signature authenticates each request.
 
-Providers deliver at least once, and number their events. That number arrives as the idempotency key, so an
-event that is delivered again, even at the same moment, credits an account once.
+A provider may deliver an event more than once. It sends the id of the event as the idempotency key, so each event
+credits the account once.
 """
 
 from __future__ import annotations
@@ -24,25 +24,13 @@ from .models import Account, currency_code
 from .serializers import LARGEST_AMOUNT
 
 TOLERANCE_SECONDS = 300
-"""A signed request older than this is refused. Shorter than the retention of keys by far: whoever records a
-request cannot send it again once its key is forgotten."""
+"""Older requests are refused. Keys are kept much longer, so an intercepted request cannot outlive its key."""
 
 
-def signature(secret: str, event: str, timestamp: str, body: bytes) -> str:
-    """Covers the event's number and not only the body, which must not count again under another number."""
-    signed = b".".join((event.encode("latin-1"), timestamp.encode("latin-1"), body))
+def sign(secret: str, event_id: str, timestamp: str, body: bytes) -> str:
+    """Sign the id of the event with the body, so that nobody can send the same body again under a new id."""
+    signed = b".".join((event_id.encode("latin-1"), timestamp.encode("latin-1"), body))
     return hmac.new(secret.encode(), signed, "sha256").hexdigest()
-
-
-def signed_headers(provider: str, event: str, body: bytes) -> dict[str, str]:
-    """What a provider sends along with a body. For whoever plays the provider: the demo, the tests."""
-    timestamp = str(int(time.time()))
-    secret = settings.WEBHOOK_SECRETS[provider]
-    return {
-        "Idempotency-Key": event,
-        "Webhook-Timestamp": timestamp,
-        "Webhook-Signature": signature(secret, event, timestamp, body),
-    }
 
 
 def is_signed_by_provider(request: HttpRequest) -> bool:
@@ -51,14 +39,17 @@ def is_signed_by_provider(request: HttpRequest) -> bool:
     timestamp = request.headers.get("Webhook-Timestamp", "")
     if not secret or not _is_recent(timestamp):
         return False
-    expected = signature(secret, request.headers.get("Idempotency-Key", ""), timestamp, request.body)
+    event_id = request.headers.get("Idempotency-Key", "")
+    expected = sign(secret, event_id, timestamp, request.body)
     return constant_time_compare(expected, request.headers.get("Webhook-Signature", ""))
 
 
 def by_provider(request: HttpRequest) -> str | None:
-    """Two providers may number their events alike."""
+    """Return the provider in the URL. Each has its own keys, because two providers may use the same event id."""
     match = request.resolver_match
-    return match.kwargs["provider"] if match else None
+    if match is None:
+        return None
+    return str(match.kwargs["provider"])
 
 
 class DepositForm(forms.Form):
@@ -69,26 +60,30 @@ class DepositForm(forms.Form):
 
 @idempotent_view(webhook_policy(by_provider, verify=is_signed_by_provider))
 def deposit(request: HttpRequest, provider: str) -> HttpResponse:
-    """A provider received money for an account."""
-    form = DepositForm(_json_object(request.body))
+    """Credit an account with the money that a provider has received for it."""
+    form = DepositForm(_parse_json_object(request.body))
     if not form.is_valid():
         return JsonResponse({"errors": form.errors}, status=400)
-    account = Account.objects.filter(
-        kind=Account.Kind.CUSTOMER, pk=form.cleaned_data["account"], currency=form.cleaned_data["currency"]
-    ).first()
+    data = form.cleaned_data
+
+    accounts = Account.objects.filter(kind=Account.Kind.CUSTOMER, currency=data["currency"])
+    account = accounts.filter(pk=data["account"]).first()
     if account is None:
         return JsonResponse({"detail": "There is no such account in that currency."}, status=404)
     memo = f"{provider} {request.headers['Idempotency-Key']}"
-    transfer = services.deposit(account, form.cleaned_data["amount"], memo=memo)
+    transfer = services.deposit(account, data["amount"], memo=memo)
     return JsonResponse({"transfer": transfer.pk}, status=201)
 
 
-def _json_object(body: bytes) -> dict[str, Any]:
+def _parse_json_object(body: bytes) -> dict[str, Any]:
+    """Return the JSON object in the body. For anything else, return an empty one, which the form rejects."""
     try:
         event = json.loads(body)
     except ValueError:
         return {}
-    return event if isinstance(event, dict) else {}
+    if not isinstance(event, dict):
+        return {}
+    return event
 
 
 def _is_recent(timestamp: str) -> bool:

@@ -58,7 +58,7 @@ class Node:
         command = [self.binaries / "postgres", "-D", self.data, *postgres._flags(options)]
         self.process = subprocess.Popen(command, **postgres._as_server_user(self.home))
         self.stack.callback(postgres._end, self.process)
-        assert postgres._answers(self.process, self.data / "postmaster.pid")
+        assert postgres._wait_until_ready(self.process, self.data / "postmaster.pid")
 
     def crash(self):
         postgres._end(self.process)

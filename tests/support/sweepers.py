@@ -146,7 +146,7 @@ def main() -> None:
 
     # Whatever is loaded late is loaded here, once. Nothing may be connected yet.
     sweeping.load_operations()
-    processor._tls()
+    processor._get_ssl_context()
     assert get_resolver().url_patterns
     readable, writable = os.pipe()
     os.set_blocking(writable, False)

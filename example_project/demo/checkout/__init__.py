@@ -1,4 +1,4 @@
-"""A page that takes a payment while something goes wrong, with protection and without.
+"""A checkout page on which you can make a payment fail, with and without protection.
 
-``network`` is what goes wrong, ``views`` is what the page needs beside the API, and ``page.html`` is the page.
+``page.html`` is the page, ``views`` serves it, and ``network`` causes the failures.
 """

@@ -1,4 +1,4 @@
-"""What is between the page and the API, and goes wrong as the page asks: nothing of it is pretended."""
+"""A proxy between the page and the API, which causes the failure that the visitor has chosen."""
 
 from __future__ import annotations
 
@@ -13,39 +13,42 @@ from ..faultproxy import FaultProxy
 from ..processor import Fault, Planned, ProcessorControl
 from ..serving import SHORT_LEASE, ApiServer
 
-_TROUBLE = re.compile(rb"^goes-wrong: *(\w+)", re.IGNORECASE | re.MULTILINE)
+_FAILURE_HEADER = re.compile(rb"^goes-wrong: *(\w+)", re.IGNORECASE | re.MULTILINE)
 
 
 class Network(FaultProxy):
-    """Carries requests to the API. The header ``Goes-Wrong`` names what becomes of one."""
+    """Forwards requests to the API. The header ``Goes-Wrong`` chooses the failure."""
 
     def __init__(self, api: ApiServer, processor: ProcessorControl) -> None:
         super().__init__(api.address)
-        self._api, self._processor = api, processor
-        self._spoilt: set[bytes] = set()
+        self._api = api
+        self._processor = processor
+        self._failed_requests: set[bytes] = set()
 
     def carry(self, request: bytes) -> bytes:
-        found = _TROUBLE.search(request.partition(b"\r\n\r\n")[0])
-        trouble = found[1] if found else b"nothing"
-        if trouble != b"nothing":
-            # A browser may send a request again by itself, if a connection that it had opened before is closed. People
-            # shall see what their own second try does.
-            if trouble == b"request" or request in self._spoilt:
+        found = _FAILURE_HEADER.search(request.partition(b"\r\n\r\n")[0])
+        failure = found[1] if found else b"nothing"
+        if failure != b"nothing":
+            # A browser may resend a request by itself when a connection closes. Drop that copy, so that
+            # visitors see the effect of their own retry.
+            if failure == b"request" or request in self._failed_requests:
                 return b""
-            self._spoilt.add(request)
-        if trouble == b"worker":
-            return self._kill_meanwhile(request)
-        if trouble == b"bank":
+            self._failed_requests.add(request)
+        if failure == b"worker":
+            return self._send_and_kill_workers(request)
+        if failure == b"bank":
             self._processor.plan(Fault.NO_ANSWER_AFTER_EFFECT)
-        (answer,) = self._ask(request, copies=1)
-        # A page that is left is gone before the answer comes, however fast we are.
-        return b"" if trouble in (b"answer", b"reload", b"close") else answer
+        (answer,) = self._send_upstream(request, copies=1)
+        # A page that is reloaded or closed must miss the response too, however fast the API is.
+        if failure in (b"answer", b"reload", b"close"):
+            return b""
+        return answer
 
-    def _kill_meanwhile(self, request: bytes) -> bytes:
-        """Kill the API's workers when the processor has taken the money and nobody else knows of it."""
+    def _send_and_kill_workers(self, request: bytes) -> bytes:
+        """Kill the API's workers after the processor has charged the card, and before it responds."""
         self._processor.plan(Planned(Fault.SLOW_ANSWER))
         with ThreadPoolExecutor(1) as pool:
-            answers = pool.submit(self._ask, request, copies=1)
+            answers = pool.submit(self._send_upstream, request, copies=1)
             self._processor.until_held()
             for worker in self._api.workers():
                 with suppress(ProcessLookupError):
@@ -62,6 +65,6 @@ def checkout(
 
     :param environment: as for :class:`ApiServer`.
     """
-    ours = {"ROOT_URLCONF": "example_project.demo.checkout.urls", "IDEMPOTENCY_LEASE": str(SHORT_LEASE)}
-    with ApiServer({**ours, **(environment or {})}) as api, Network(api, processor) as network:
+    defaults = {"ROOT_URLCONF": "example_project.demo.checkout.urls", "IDEMPOTENCY_LEASE": str(SHORT_LEASE)}
+    with ApiServer({**defaults, **(environment or {})}) as api, Network(api, processor) as network:
         yield network, api

@@ -34,7 +34,7 @@ async function pay() {
   if (trouble === "close") return location.replace("closed/");
   await Promise.all(attempts);
   isBusy = false;
-  await look();
+  await refreshFacts();
 }
 
 async function send(trouble = "nothing") {
@@ -43,13 +43,13 @@ async function send(trouble = "nothing") {
   show();
   const response = await fetch(order.isProtected ? "api/card-payments/" : "unprotected/card-payments/", {
     method: "POST",
-    headers: { ...identity(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
+    headers: { ...authHeaders(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
     body: JSON.stringify({ account: order.account, amount: PRICE, currency: "EUR", card: "good" }),
     keepalive: true, // The request arrives even if the page is left.
   }).catch(() => null);
   order.said = attempt.said = describe(response);
   order.isPaid ||= Boolean(response?.ok);
-  await look();
+  await refreshFacts();
   attempt.facts = order.facts;
   const wait = Number(response?.headers.get("Retry-After"));
   for (order.wait = wait; order.wait > 0 && !order.isPaid; order.wait--) {
@@ -65,12 +65,12 @@ function describe(response) {
   return { 409: "still running", 503: "not known yet" }[response.status] ?? `error ${response.status}`;
 }
 
-const identity = () => ({ Authorization: `Token ${order.token}` });
+const authHeaders = () => ({ Authorization: `Token ${order.token}` });
 
-async function look() {
-  const asked = order; // There may be another one when the answer comes.
-  const response = await fetch(`checkout/facts/${order.key}/`, { headers: identity() }).catch(() => null);
-  if (response?.ok) asked.facts = await response.json();
+async function refreshFacts() {
+  const askedOrder = order; // A new order may start before the response arrives.
+  const response = await fetch(`checkout/facts/${order.key}/`, { headers: authHeaders() }).catch(() => null);
+  if (response?.ok) askedOrder.facts = await response.json();
   show();
 }
 
@@ -87,14 +87,14 @@ function show() {
   $("#pay").disabled = isBusy || order.isPaid;
   $("#pay").textContent = nameButton();
   $("#again").hidden = isBusy || !isUnderWay;
-  $("#again").textContent = isContrastDue() ? "New order, with protection" : "New order";
+  $("#again").textContent = shouldOfferProtection() ? "New order, with protection" : "New order";
   $("#rows").replaceChildren(...[null, ...order.attempts].map(asRow));
   if (isUnderWay) tried[order.isProtected] = order;
   localStorage.setItem("tried", JSON.stringify(tried));
   Object.values(tried).forEach(showResult);
 }
 
-const isContrastDue = () => order.isPaid && !order.isProtected;
+const shouldOfferProtection = () => order.isPaid && !order.isProtected;
 
 function nameButton() {
   if (order.isPaid) return "Paid ✓";
@@ -108,7 +108,10 @@ function asRow(attempt, number, all) {
   const said = attempt ? `${number}. ${attempt.said}` : `the key ${order.key.slice(0, 4)}…`;
   // The last line shows what is true now, the others what was true then.
   const isLast = number === all.length - 1;
-  const { record, taken } = attempt ? (!isLast && attempt.facts) || order.facts : NOTHING;
+  let facts = order.facts;
+  if (!attempt) facts = NOTHING;
+  else if (!isLast && attempt.facts) facts = attempt.facts;
+  const { record, taken } = facts;
   const row = document.createElement("tr");
   for (const text of [said, record, euros(taken)]) row.insertCell().textContent = text;
   return row;
@@ -116,12 +119,17 @@ function asRow(attempt, number, all) {
 
 function showResult({ isProtected, isPaid, attempts, facts: { charges, taken } }) {
   const result = $(isProtected ? "#with" : "#without");
-  const [look, verdict] =
-    charges > 1
-      ? ["bad", `You paid ${charges === 2 ? "twice" : `${charges} times`}, ${euros(taken)}`]
-      : isPaid ? ["good", "You paid once"] : ["open", "Did you pay?"];
-  result.className = look;
-  // Said aloud when it changes, and not each time that somebody looks.
+  let verdict = "Did you pay?";
+  result.className = "open";
+  if (charges > 1) {
+    const times = charges === 2 ? "twice" : `${charges} times`;
+    verdict = `You paid ${times}, ${euros(taken)}`;
+    result.className = "bad";
+  } else if (isPaid) {
+    verdict = "You paid once";
+    result.className = "good";
+  }
+  // Screen readers announce each write, so write only if the text has changed.
   if (result.querySelector("output").textContent !== verdict) result.querySelector("output").textContent = verdict;
   result.querySelector("p").textContent = `${count(attempts.length, "request")}, ${count(charges, "charge")}`;
 }
@@ -136,15 +144,15 @@ $("#protection").addEventListener("change", async ({ target }) => {
   target.focus();
 });
 $("#again").addEventListener("click", async () => {
-  await startOrder(order.isProtected || isContrastDue());
+  await startOrder(order.isProtected || shouldOfferProtection());
   $("#pay").focus();
 });
 
 if (order) {
   for (const attempt of order.attempts) if (!attempt.facts) order.said = attempt.said = "no answer";
   order.wait = 0;
-  await look();
+  await refreshFacts();
 } else {
   await startOrder(false);
 }
-setInterval(() => document.hidden || look(), 700);
+setInterval(() => document.hidden || refreshFacts(), 700);

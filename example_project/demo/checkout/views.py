@@ -1,4 +1,4 @@
-"""What the page needs beside the API: itself, a customer, what is on record, and a view that nothing protects."""
+"""The views of the checkout page, including a payment without protection."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def page(request: HttpRequest) -> FileResponse:
 
 
 def closed(request: HttpRequest) -> FileResponse:
-    """What is seen in place of a tab that is closed, which no script may do."""
+    """Show a page that stands for a closed tab, because a script may not close the real one."""
     return FileResponse((_FOLDER / "closed.html").open("rb"))
 
 
@@ -41,30 +41,33 @@ def script(request: HttpRequest) -> FileResponse:
 @authentication_classes([])
 @permission_classes([])
 def new_customer(request: Request) -> Response:
-    """Each order has a customer of its own, so that their card shows what was taken for this order."""
+    """Create a customer for one order, so that all their charges belong to that order."""
     account = AccountFactory.create(name="Checkout", funds=0)
     return Response({"account": account.pk, "token": TokenFactory.create(user=account.owner).key})
 
 
 @api_view(["POST"])
 def pay_unprotected(request: Request) -> Response:
-    """The payment of ``/api/card-payments/`` as it is written without this package: the same steps, and no key."""
-    asked = CardPaymentRequest(data=request.data)
-    asked.is_valid(raise_exception=True)
-    account = get_object_or_404(Account.objects.owned_by(request.user), pk=asked.validated_data["account"])
-    payment = cards.reserve(account.pk, asked.validated_data["amount"], reference=asked.validated_data["reference"])
-    charge = authorise(str(payment.pk), asked.validated_data["card"], settings.PROCESSOR_TIMEOUT, key=str(uuid4()))
+    """Take a card payment without django_idempotency. Do not copy this: a retry charges the card again."""
+    serializer = CardPaymentRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    data = serializer.validated_data
+    account = get_object_or_404(Account.objects.owned_by(request.user), pk=data["account"])
+    payment = cards.reserve(account.pk, data["amount"], reference=data["reference"])
+    charge = authorise(str(payment.pk), data["card"], settings.PROCESSOR_TIMEOUT, key=str(uuid4()))
     return Response(CardPaymentSerializer(cards.record(payment.pk, charge)).data, status=201)
 
 
 @api_view(["GET"])
 def facts(request: Request, key: str) -> Response:
-    """What the server has on record under a key, and what the card processor says it has taken from the customer."""
+    """Return the state of a key, and what the processor has charged the customer."""
     payments = CardPayment.objects.filter(account__owner_id=request.user.pk)
-    charges = [charge for payment in payments for charge in processor.look_up(reference=str(payment.pk))]
-    taken = [charge["amount"] for charge in charges if charge["status"] == "succeeded"]
+    charges = []
+    for payment in payments:
+        charges += processor.look_up(reference=str(payment.pk))
+    amounts = [charge["amount"] for charge in charges if charge["status"] == "succeeded"]
     record = IdempotencyKey.objects.filter(key=key).first()
-    return Response({"record": _describe(record), "charges": len(taken), "taken": sum(taken)})
+    return Response({"record": _describe(record), "charges": len(amounts), "taken": sum(amounts)})
 
 
 def _describe(record: IdempotencyKey | None) -> str:
@@ -74,5 +77,6 @@ def _describe(record: IdempotencyKey | None) -> str:
         return f"answered {record.response_status}"
     if record.held_reason:
         return "outcome unknown"
-    gone = record.lease_expires_at is not None and record.lease_expires_at < timezone.now()
-    return "worker gone" if gone else "running"
+    if record.lease_expires_at is not None and record.lease_expires_at < timezone.now():
+        return "worker gone"
+    return "running"

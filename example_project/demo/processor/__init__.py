@@ -1,12 +1,11 @@
-"""A card processor: the world outside, which the payments API can only ask over HTTP and never roll back.
+"""A fake card processor: an HTTP server that can be told to fail.
 
     with ProcessorServer() as processor:
         processor.control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
-        httpx.post(f"{processor.url}/charges", ...)      # charges, and closes the connection without a word
+        httpx.post(f"{processor.url}/charges", ...)      # charges, and closes the connection without a response
         processor.control.charges_by_reference()         # {"order 17": 1}
 
-It shares no line with the library that the example shows: what protects a payment has to work with a
-processor that knows nothing of it.
+Like a real processor, it does not use django_idempotency.
 """
 
 from .control import Effect, ProcessorControl, ProcessorServer, Request

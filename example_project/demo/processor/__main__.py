@@ -11,8 +11,8 @@ from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 
-from .desk import Desk
 from .server import Server
+from .service import Service
 
 
 def main() -> int:
@@ -23,8 +23,8 @@ def main() -> int:
     parser.add_argument("--owned", action="store_true", help="end with stdin; the owner has reserved the port")
     options = parser.parse_args()
 
-    desk = Desk(options.database, key_retention=timedelta(seconds=options.key_retention))
-    with Server(options.port, desk, shared_port=options.owned) as server, suppress(KeyboardInterrupt):
+    service = Service(options.database, key_retention=timedelta(seconds=options.key_retention))
+    with Server(options.port, service, shared_port=options.owned) as server, suppress(KeyboardInterrupt):
         if options.owned:
             threading.Thread(target=_end_with_owner, daemon=True).start()
         print(server.url, flush=True)
@@ -33,7 +33,7 @@ def main() -> int:
 
 
 def _end_with_owner() -> None:
-    """However the owner died: its end of the pipe on stdin closes. Nothing is lost, each answer was committed."""
+    """Exit when the parent process ends, which closes our stdin. Each answered charge is already committed."""
     while os.read(0, 1):
         pass
     os.kill(os.getpid(), signal.SIGKILL)

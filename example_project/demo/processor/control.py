@@ -1,4 +1,4 @@
-"""What tests and the demo hold in their hands: the processor as a process, and a say in what goes wrong in it."""
+"""Start the fake processor, and make it fail."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TIMEOUT = 30.0
 
 @dataclass(frozen=True)
 class Request:
-    """A line of the processor's log. ``status`` is None while there is no answer, and where there never was one."""
+    """A request in the processor's log. ``status`` is None unless it was answered."""
 
     number: int
     operation: str
@@ -55,29 +55,29 @@ class ProcessorControl:
         self._address = address
 
     def plan(self, *faults: Fault | Planned) -> None:
-        """Faults for the next requests, one after the other; a bare one is for a charge, whosever it is."""
+        """Plan faults for the next requests, in order. A plain ``Fault`` applies to the next charge."""
         planned = [Planned(fault) if isinstance(fault, Fault) else fault for fault in faults]
         self._ask("POST", "/faults", {"next": [asdict(each) for each in planned]})
 
     def clear(self) -> None:
-        """Plan no more faults. What is held already stays held."""
+        """Remove the planned faults. Slow requests that are already waiting keep waiting."""
         self._ask("DELETE", "/faults")
 
     def pending(self) -> list[Planned]:
-        """The faults that no request has met yet."""
+        """Return the planned faults that have not happened yet."""
         return [Planned(**each) for each in self._ask("GET", "/faults")["pending"]]
 
     def until_held(self, count: int = 1, *, within: float = 20.0) -> None:
-        """Return when so many slow requests are waiting.
+        """Wait until ``count`` slow requests are waiting.
 
-        :raises TimeoutError: they did not come.
+        :raises TimeoutError: fewer have arrived after ``within`` seconds.
         """
         held = self._ask("GET", f"/held?count={count}&seconds={within}", timeout=within + TIMEOUT)["held"]
         if held < count:
             raise TimeoutError(f"{held} of {count} requests are held after {within:g} s")
 
     def resume(self) -> None:
-        """Let all slow requests go on, and return when they have done what they came for."""
+        """Let all slow requests continue, and wait until they have finished."""
         self._ask("DELETE", "/held")
 
     def forget_keys(self) -> None:
@@ -94,14 +94,14 @@ class ProcessorControl:
         return [Effect(**row) for row in self._log("effects", reference)]
 
     def charges_by_reference(self) -> Counter[str]:
-        """How often money was taken, for each intent. Declines took none."""
+        """Count the successful charges of each reference."""
         return Counter(effect.reference for effect in self.effects() if effect.kind == "charge")
 
     def charges_by_key(self) -> Counter[str | None]:
         return Counter(effect.key for effect in self.effects() if effect.kind == "charge")
 
     def keys_by_reference(self) -> dict[str, set[str | None]]:
-        """Under which keys charges were asked for, for each intent; None is a request without a key."""
+        """Return the keys that were sent with each reference. None stands for a request without a key."""
         keys: dict[str, set[str | None]] = {}
         for request in self.requests():
             if request.operation == "charge" and request.reference is not None:
@@ -126,36 +126,36 @@ class ProcessorControl:
 
 
 class ProcessorServer:
-    """The processor on a free port of 127.0.0.1, from ``with`` to its end, and no longer than this process lives.
+    """A context manager that runs the processor in a child process, on a free port of 127.0.0.1.
 
-    :param database: an SQLite file; without it, one that is deleted at the end.
-    :param key_retention: how long the processor knows a key; none at all is a processor without keys.
+    :param database: an SQLite file. The default is a temporary one.
+    :param key_retention: how long the processor remembers a key. With zero, it ignores keys.
     """
 
     def __init__(self, database: Path | None = None, *, key_retention: timedelta = timedelta(days=1)) -> None:
         self._database = database
         self._retention = key_retention
         self._process: subprocess.Popen[bytes] | None = None
-        self._held = ExitStack()
+        self._cleanup = ExitStack()
 
     def __enter__(self) -> Self:
-        with self._held:
+        with self._cleanup:
             if self._database is None:
-                folder = self._held.enter_context(tempfile.TemporaryDirectory(prefix="processor-"))
+                folder = self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="processor-"))
                 self._database = Path(folder, "processor.sqlite3")
-            # The port stays ours while the processor is stopped. Nobody listens to this socket: it refuses.
-            reserved = self._held.enter_context(socket.socket())
+            # Reserve the port for when the processor is stopped. This socket never accepts connections.
+            reserved = self._cleanup.enter_context(socket.socket())
             reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             reserved.bind(("127.0.0.1", 0))
             self.address: tuple[str, int] = reserved.getsockname()
             self.control = ProcessorControl(self.address)
-            self._held.callback(self.stop)
+            self._cleanup.callback(self.stop)
             self.start()
-            self._held = self._held.pop_all()
+            self._cleanup = self._cleanup.pop_all()
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        self._held.close()
+        self._cleanup.close()
 
     @property
     def url(self) -> str:
@@ -171,7 +171,7 @@ class ProcessorServer:
             cwd=Path(__file__).resolve().parents[3],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            # The terminal's Ctrl-C is for the owner, who then stops its servers in order.
+            # Ctrl-C should reach only the parent, which then stops its servers in order.
             start_new_session=True,
         )  # fmt: skip
         assert process.stdout is not None
@@ -180,15 +180,16 @@ class ProcessorServer:
             raise RuntimeError("the processor did not start; it has said why on stderr")
 
     def stop(self) -> None:
-        """Kill it in whatever it is doing. From here on connections are refused."""
-        process, self._process = self._process, None
+        """Kill the processor. Connections are then refused."""
+        process = self._process
+        self._process = None
         if process is not None:
             process.kill()
             process.communicate()
 
     @contextmanager
     def stopped(self) -> Iterator[None]:
-        """A time in which there is no processor at all."""
+        """Stop the processor for the duration of a ``with`` block."""
         self.stop()
         try:
             yield

@@ -1,4 +1,4 @@
-"""What goes wrong on request: which fault, for which requests, how often. Nothing here is left to chance."""
+"""The ways in which the fake processor can fail, and the plan of which requests do."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class Fault(str, Enum):
-    """What becomes of a request. The client cannot tell one that comes before the effect from one after it."""
+    """A way to fail. The client cannot tell whether a fault came before or after the effect."""
 
     SLOW = "slow"
     """The request waits before anything is done. Its client may give up meanwhile and ask around, and find nothing:
@@ -33,7 +33,7 @@ class Fault(str, Enum):
 
 @dataclass
 class Planned:
-    """A fault for the next ``times`` requests that match; without a number, for all until the plan is cleared.
+    """A fault for the next ``times`` matching requests. With ``times=None``, it lasts until the plan is cleared.
 
     :param operation: ``charge``, ``void`` or ``look_up``.
     :param seconds: how long a slow request waits at most; without it, until it is told to go on.
@@ -87,7 +87,7 @@ class Plan:
 
 
 class Gate:
-    """Where slow requests wait. They hold nothing meanwhile: others overtake them, with the same key too."""
+    """Makes slow requests wait. They hold no lock, so other requests can overtake them, even with the same key."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -97,7 +97,7 @@ class Gate:
 
     @contextmanager
     def held(self, seconds: float | None) -> Iterator[None]:
-        """Wait for :meth:`open`, at most ``seconds``. The block is what comes after, and ``open`` waits for its end."""
+        """Wait for :meth:`open`, for at most ``seconds``, and then run the block."""
         request = object()
         with self._changed:
             opened = self._opened
@@ -114,13 +114,13 @@ class Gate:
                 self._changed.notify_all()
 
     def wait_for(self, count: int, seconds: float) -> int:
-        """Wait until so many requests are held, and return how many are when that or the time has come."""
+        """Wait for ``count`` waiting requests, for at most ``seconds``. Return how many there are."""
         with self._changed:
             self._changed.wait_for(lambda: len(self._waiting) >= count, seconds)
             return len(self._waiting)
 
     def open(self) -> None:
-        """Let all go on that are held now, and return when each of them has done its work."""
+        """Let the waiting requests continue, and wait until they have finished."""
         with self._changed:
             let_go = set(self._inside)
             self._opened += 1

@@ -1,4 +1,4 @@
-"""The processor's HTTP: what merchants call, and what only tests and the demo do."""
+"""The fake processor's HTTP routes: the payment API, and the controls for the demo and the tests."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl, urlsplit
 
-from .book import Answer, Parameters
-from .desk import Call, Desk
 from .faults import Planned
+from .service import Call, Service
+from .store import Answer, Parameters
 
-Made = TypeVar("Made")
+Parsed = TypeVar("Parsed")
 
 NOT_FOUND = Answer(404, {"error": "not_found"})
 
 
 class Refused(Exception):
-    """The request makes no sense; nothing was done, and no key was used."""
+    """The request is invalid. It has no effect, and its key stays unused."""
 
     def __init__(self, status: int, detail: str) -> None:
         super().__init__(status, detail)
@@ -32,14 +32,14 @@ class Refused(Exception):
 class Server(ThreadingHTTPServer):
     """Listens on 127.0.0.1.
 
-    :param shared_port: somebody else has bound the port as well, to reserve it, and listens to nothing.
+    :param shared_port: the parent process has also bound the port, to reserve it.
     """
 
     daemon_threads = True
     request_queue_size = 256
 
-    def __init__(self, port: int, desk: Desk, *, shared_port: bool = False) -> None:
-        self.desk = desk
+    def __init__(self, port: int, service: Service, *, shared_port: bool = False) -> None:
+        self.service = service
         self._shared_port = shared_port
         super().__init__(("127.0.0.1", port), Handler)
 
@@ -53,7 +53,7 @@ class Server(ThreadingHTTPServer):
         super().server_bind()
 
     def handle_error(self, request: object, client_address: object) -> None:
-        # A client that gave up is what this processor is for.
+        # Clients are expected to time out and disconnect.
         if not isinstance(sys.exc_info()[1], ConnectionError):
             super().handle_error(request, client_address)  # type: ignore[arg-type]
 
@@ -69,13 +69,15 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         url = urlsplit(self.path)
-        route, query = (self.command, *url.path.strip("/").split("/")), dict(parse_qsl(url.query))
+        route = (self.command, *url.path.strip("/").split("/"))
+        query = dict(parse_qsl(url.query))
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        desk = self.server.desk
+        service = self.server.service
         try:
-            sent = _checked(json.loads, body) if body else {}
-            call = _call(desk, route, query, self.headers.get("Idempotency-Key") or None, sent)
-            answer = desk.serve(call) if call else _operate(desk, route, query, sent)
+            data = _parse_or_refuse(json.loads, body) if body else {}
+            key = self.headers.get("Idempotency-Key") or None
+            call = _parse_call(service, route, query, key, data)
+            answer = service.serve(call) if call else _serve_control(service, route, query, data)
         except Refused as refused:
             answer = refused.answer
         if answer is None:
@@ -96,56 +98,66 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def _call(desk: Desk, route: tuple[str, ...], query: dict[str, str], key: str | None, sent: Any) -> Call | None:
-    """What a merchant wants; None where it is no merchant who asks."""
-    book = desk.book
+def _parse_call(
+    service: Service, route: tuple[str, ...], query: dict[str, str], key: str | None, data: Any
+) -> Call | None:
+    """Return the call for a route of the payment API, or None for any other route."""
+    store = service.store
     match route:
         case "POST", "charges":
-            parameters = _made(Parameters, sent)
-            return Call("charge", key, parameters.reference, lambda number: book.charge(parameters, key, number))
+            parameters = _parse_object(Parameters, data)
+            return Call("charge", key, parameters.reference, lambda number: store.charge(parameters, key, number))
         case "POST", "charges", charge_id, "void":
-            return Call("void", key, book.reference_of(charge_id), lambda number: book.void(charge_id, number))
+            return Call("void", key, store.reference_of(charge_id), lambda number: store.void(charge_id, number))
         case "GET", "charges":
-            by = {name: query[name] for name in ("key", "reference") if name in query}
-            if not by:
+            filters = {name: query[name] for name in ("key", "reference") if name in query}
+            if not filters:
                 raise Refused(422, "a key or a reference is needed")
-            find = partial(book.find, **by)
-            return Call("look_up", by.get("key"), by.get("reference"), lambda _: Answer(200, {"charges": find()}))
+            find = partial(store.find, **filters)
+            return Call(
+                "look_up", filters.get("key"), filters.get("reference"), lambda _: Answer(200, {"charges": find()})
+            )
     return None
 
 
-def _operate(desk: Desk, route: tuple[str, ...], query: dict[str, str], sent: Any) -> Answer:
-    """What nobody outside could ask of a real processor."""
+def _serve_control(service: Service, route: tuple[str, ...], query: dict[str, str], data: Any) -> Answer:
+    """Serve the routes that control the fake processor."""
     match route:
         case "GET", "log":
-            return Answer(200, desk.book.log())
+            return Answer(200, service.store.log())
         case "POST", "faults":
-            desk.plan.add([_made(Planned, {"fault": item} if isinstance(item, str) else item) for item in sent["next"]])
+            service.plan.add([_parse_fault(item) for item in data["next"]])
         case "DELETE", "faults":
-            desk.plan.clear()
+            service.plan.clear()
         case "GET", "held":
-            return Answer(200, {"held": desk.gate.wait_for(int(query["count"]), float(query["seconds"]))})
+            return Answer(200, {"held": service.gate.wait_for(int(query["count"]), float(query["seconds"]))})
         case "DELETE", "held":
-            desk.gate.open()
+            service.gate.open()
         case "DELETE", "keys":
-            desk.book.forget_keys()
+            service.store.forget_keys()
         case "POST", "clock":
-            desk.clock.ahead += sent["advance"]
+            service.clock.ahead += data["advance"]
         case "GET", "faults":
             pass
         case _:
             return NOT_FOUND
-    return Answer(200, {"pending": [asdict(planned) for planned in desk.plan.pending()]})
+    return Answer(200, {"pending": [asdict(planned) for planned in service.plan.pending()]})
 
 
-def _made(kind: Callable[..., Made], fields: Any) -> Made:
+def _parse_fault(item: Any) -> Planned:
+    if isinstance(item, str):
+        item = {"fault": item}
+    return _parse_object(Planned, item)
+
+
+def _parse_object(kind: Callable[..., Parsed], fields: Any) -> Parsed:
     if not isinstance(fields, dict):
         raise Refused(422, "a JSON object is expected")
-    return _checked(lambda given: kind(**given), fields, status=422)
+    return _parse_or_refuse(lambda value: kind(**value), fields, status=422)
 
 
-def _checked(make: Callable[[Any], Made], given: Any, *, status: int = 400) -> Made:
+def _parse_or_refuse(parse: Callable[[Any], Parsed], value: Any, *, status: int = 400) -> Parsed:
     try:
-        return make(given)
+        return parse(value)
     except (TypeError, ValueError) as error:
         raise Refused(status, str(error)) from error

@@ -47,7 +47,7 @@ class Shop:
             reserve=lambda account, amount, reference: str(cards.reserve(account, amount, reference=reference).pk),
             charge_card=lambda payment, key: authorise(payment, card, 5, key),
             book=lambda payment, charge: cards.record(payment, charge),  # noqa: PLW0108 - a test replaces it
-            cancel=lambda payment, charge: cards.give_back(payment, charge, CardPayment.Status.DECLINED),
+            cancel=lambda payment, charge: cards.cancel(payment, charge, CardPayment.Status.DECLINED),
             mail_result=mail_result,
         ).pay
 

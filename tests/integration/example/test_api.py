@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 from rest_framework.test import APIClient
 
+from example_project.demo.provider import make_signed_headers
 from example_project.payments import ledger, webhooks
 from example_project.payments.factories import (
     AccountFactory,
@@ -153,7 +154,7 @@ class TestMoves:
 class TestWebhook:
     def deliver(self, client, body, event="evt_1", provider=ACME, **wrong):
         raw = body if isinstance(body, bytes) else json.dumps(body).encode()
-        headers = {**webhooks.signed_headers(provider, event, raw), **wrong}
+        headers = {**make_signed_headers(provider, event, raw), **wrong}
         return client.post(f"/webhooks/{provider}/", raw, content_type="application/json", headers=headers)
 
     def test_an_event_counts_once(self, client, account):
@@ -175,7 +176,7 @@ class TestWebhook:
             {"Webhook-Timestamp": "9" * 30},
             {
                 "Webhook-Timestamp": old,
-                "Webhook-Signature": webhooks.signature("only-for-the-example", "evt_1", old, raw),
+                "Webhook-Signature": webhooks.sign("only-for-the-example", "evt_1", old, raw),
             },
         ):
             assert self.deliver(client, raw, **wrong).status_code == 403, wrong

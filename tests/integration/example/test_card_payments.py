@@ -372,7 +372,7 @@ class TestWithTheRunbookAlone:
         number, key = self.what_is_said()
 
         assert client.look_up(key=key) == client.look_up(reference=str(payer.payment.pk)) == []
-        undone = cards.give_back(payer.payment.pk, {}, CardPayment.Status.VOIDED)
+        undone = cards.cancel(payer.payment.pk, {}, CardPayment.Status.VOIDED)
         self.mark_resolved(admin_client, number, status=402, body=CardPaymentSerializer(undone).data)
 
         again = retried(payer)
@@ -414,7 +414,7 @@ def _reverse(op, *, account, amount, reference, card):
         op.call("void", lambda key: client.void(charge["id"]))
     except Declined as declined:
         charge, voided = declined.result, CardPayment.Status.DECLINED
-    return op.finish(lambda: CardPaymentSerializer(cards.give_back(payment, charge, voided)).data, status=409)
+    return op.finish(lambda: CardPaymentSerializer(cards.cancel(payment, charge, voided)).data, status=409)
 
 
 kiosk_payment = operation(

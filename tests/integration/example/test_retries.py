@@ -8,10 +8,10 @@ from unittest import mock
 import pytest
 
 from django_idempotency.discovery.endpoints import find_endpoints
+from example_project.demo.provider import make_signed_headers
 from example_project.payments import processor
 from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory
 from example_project.payments.models import Account, Charge, Refund, Transfer
-from example_project.payments.webhooks import signed_headers
 
 pytest_plugins = ["django_idempotency.testing.fixtures"]
 
@@ -50,7 +50,7 @@ def top_up(account, control):
 
 def deposit(account, control):
     body = json.dumps({"account": str(account.pk), "amount": 42, "currency": "EUR"})
-    headers = signed_headers("acme", "event-1", body.encode())
+    headers = make_signed_headers("acme", "event-1", body.encode())
     return "/webhooks/acme/", {"data": body, "headers": headers, "user": None, "effects": Transfer.objects.count}
 
 

@@ -1,4 +1,4 @@
-"""``manage.py bill 2026-12``: from cron, and again whenever it did not come to its end."""
+"""``manage.py bill 2026-12``. Run it from cron, and run it again if it fails."""
 
 from __future__ import annotations
 
@@ -12,25 +12,27 @@ from ...billing import bill
 
 
 class Command(BaseCommand):
-    help = "Take from cards what subscriptions cost a month. A second run for the same month takes nothing more."
+    help = "Charge the subscriptions for a month. A second run for the same month charges nobody twice."
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("month", type=_month, help="such as 2026-12")
+        parser.add_argument("month", type=_validate_month, help="such as 2026-12")
 
     def handle(self, *args: Any, **options: Any) -> None:
         unknown = 0
         for subscription, outcome in bill(options["month"]):
             if isinstance(outcome, Exception):
                 unknown += 1
-                self.stderr.write(f"{subscription}: {getattr(outcome, 'title', type(outcome).__name__)}")
+                reason = getattr(outcome, "title", type(outcome).__name__)
+                self.stderr.write(f"{subscription}: {reason}")
+            elif outcome.replayed:
+                self.stdout.write(f"{subscription}: {outcome.data['status']} already")
             else:
-                known = " already" if outcome.replayed else ""
-                self.stdout.write(f"{subscription}: {outcome.data['status']}{known}")
+                self.stdout.write(f"{subscription}: {outcome.data['status']}")
         if unknown:
             raise CommandError(f"The outcome of {unknown} payment(s) is not known yet. Run this again later.")
 
 
-def _month(text: str) -> str:
+def _validate_month(text: str) -> str:
     if not re.fullmatch(r"\d{4}-(0[1-9]|1[0-2])", text):
         raise ArgumentTypeError("a month is a year, a hyphen and two digits")
     return text

@@ -1,4 +1,4 @@
-"""What the processor keeps, in a database of its own, and what it does once and not again."""
+"""The fake processor's SQLite database: charges, idempotency keys, and a log for the tests."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ CREATE TABLE IF NOT EXISTS effects (
 
 @dataclass(frozen=True)
 class Answer:
-    """What a request is answered, and what a key stands for from then on."""
+    """A response of the processor."""
 
     status: int
     body: dict[str, Any]
@@ -48,7 +48,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Parameters:
-    """What a merchant asks for. A key stands for these, too: other ones under it are a mistake of the merchant's."""
+    """The parameters of a charge. A retry with the same key must send the same ones."""
 
     amount: int
     currency: str
@@ -65,13 +65,15 @@ class Parameters:
     def decline_code(self) -> str | None:
         if self.card == DECLINED_CARD:
             return "card_declined"
-        return "over_limit" if self.amount > HIGHEST_AMOUNT else None
+        if self.amount > HIGHEST_AMOUNT:
+            return "over_limit"
+        return None
 
 
-class Book:
-    """One transaction a method, one at a time: of two requests with one key the second finds what the first did.
+class Store:
+    """Each method is one transaction. They run one at a time, so two requests with one key cannot both charge.
 
-    :param key_retention: after it a key is forgotten, and what is sent under it is done once more.
+    :param key_retention: how long a key is remembered. After that, the same key charges again.
     """
 
     def __init__(self, path: Path, *, key_retention: timedelta, clock: Callable[[], float] = time.time) -> None:
@@ -86,29 +88,31 @@ class Book:
         self._connection.executescript(SCHEMA)
 
     def charge(self, parameters: Parameters, key: str | None, request: int) -> Answer:
-        """Take the money or decline, once a key."""
-        asked = json.dumps(asdict(parameters), sort_keys=True)
+        """Charge or decline the card. For a known key, return the stored answer."""
+        parameters_json = json.dumps(asdict(parameters), sort_keys=True)
         with self._transaction() as database:
-            kept = self._kept(database, key)
-            if kept is not None and kept["parameters"] != asked:
+            stored = self._find_key(database, key)
+            if stored is not None and stored["parameters"] != parameters_json:
                 return Answer(422, {"error": "key_reused", "detail": "This key was sent with other parameters."})
-            if kept is not None:
-                return Answer(kept["status"], json.loads(kept["body"]), replayed=True)
-            charge = self._new_charge(database, parameters)
-            answer = Answer(402 if parameters.decline_code else 201, charge)
-            if not parameters.decline_code:
+            if stored is not None:
+                return Answer(stored["status"], json.loads(stored["body"]), replayed=True)
+            charge = self._create_charge(database, parameters)
+            if parameters.decline_code:
+                answer = Answer(402, charge)
+            else:
+                answer = Answer(201, charge)
                 _record_effect(database, "charge", charge["id"], request)
             if key is not None:
                 database.execute(
                     "INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?)",
-                    (key, asked, charge["id"], answer.status, json.dumps(answer.body), self._clock()),
+                    (key, parameters_json, charge["id"], answer.status, json.dumps(answer.body), self._clock()),
                 )
             return answer
 
     def void(self, charge_id: str, request: int) -> Answer:
         """Give the money back. A charge can be voided once, so this needs no key."""
         with self._transaction() as database:
-            charge = self._charge(database, charge_id)
+            charge = self._find_charge(database, charge_id)
             if charge is None:
                 return Answer(404, {"error": "no_such_charge"})
             if charge["status"] == "declined":
@@ -120,18 +124,22 @@ class Book:
             return Answer(200, charge | {"status": "voided"})
 
     def find(self, *, key: str | None = None, reference: str | None = None) -> list[dict[str, Any]]:
-        """The charges of a reference, or the one that a key stands for as long as it is known."""
+        """Return the charges that match the key, the reference, or both."""
         with self._transaction() as database:
             if key is not None:
-                kept = self._kept(database, key)
-                charge = kept and self._charge(database, kept["charge"])
-                return [charge] if charge and reference in (None, charge["reference"]) else []
+                stored = self._find_key(database, key)
+                if stored is None:
+                    return []
+                charge = self._find_charge(database, stored["charge"])
+                if charge and reference in (None, charge["reference"]):
+                    return [charge]
+                return []
             rows = database.execute("SELECT * FROM charges WHERE reference = ? ORDER BY rowid", (reference,))
             return [_as_json(row) for row in rows]
 
     def reference_of(self, charge_id: str) -> str | None:
         with self._transaction() as database:
-            charge = self._charge(database, charge_id)
+            charge = self._find_charge(database, charge_id)
             return None if charge is None else str(charge["reference"])
 
     def forget_keys(self) -> None:
@@ -140,7 +148,7 @@ class Book:
 
     # --- the log, which merchants do not see ------------------------------------------------------------
 
-    def received(self, operation: str, key: str | None, reference: str | None, fault: str | None) -> int:
+    def log_request(self, operation: str, key: str | None, reference: str | None, fault: str | None) -> int:
         """Note a request before anything is done about it, and return its number."""
         with self._transaction() as database:
             sql = "INSERT INTO requests (operation, key, reference, fault) VALUES (?, ?, ?, ?)"
@@ -148,12 +156,12 @@ class Book:
             assert number is not None
             return number
 
-    def answered(self, request: int, status: int) -> None:
+    def log_answer(self, request: int, status: int) -> None:
         with self._transaction() as database:
             database.execute("UPDATE requests SET status = ? WHERE number = ?", (status, request))
 
     def log(self) -> dict[str, list[dict[str, Any]]]:
-        """Every request, and every movement of money with the key that it was made under."""
+        """Return all requests and all movements of money."""
         with self._transaction() as database:
             requests = database.execute("SELECT * FROM requests ORDER BY number")
             effects = database.execute(
@@ -171,23 +179,24 @@ class Book:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
 
-    def _kept(self, database: sqlite3.Connection, key: str | None) -> sqlite3.Row | None:
+    def _find_key(self, database: sqlite3.Connection, key: str | None) -> sqlite3.Row | None:
         database.execute("DELETE FROM keys WHERE recorded_at <= ?", (self._clock() - self._retention,))
         row: sqlite3.Row | None = database.execute("SELECT * FROM keys WHERE key = ?", (key,)).fetchone()
         return row
 
-    def _charge(self, database: sqlite3.Connection, charge_id: str) -> dict[str, Any] | None:
+    def _find_charge(self, database: sqlite3.Connection, charge_id: str) -> dict[str, Any] | None:
         row = database.execute("SELECT * FROM charges WHERE id = ?", (charge_id,)).fetchone()
         return None if row is None else _as_json(row)
 
-    def _new_charge(self, database: sqlite3.Connection, parameters: Parameters) -> dict[str, Any]:
-        charge_id, code = f"ch_{uuid4().hex}", parameters.decline_code
+    def _create_charge(self, database: sqlite3.Connection, parameters: Parameters) -> dict[str, Any]:
+        charge_id = f"ch_{uuid4().hex}"
+        code = parameters.decline_code
         status = "declined" if code else "succeeded"
         database.execute(
             "INSERT INTO charges VALUES (:id, :status, :amount, :currency, :reference, :card, :code, :now)",
             {**asdict(parameters), "id": charge_id, "status": status, "code": code, "now": self._clock()},
         )
-        charge = self._charge(database, charge_id)
+        charge = self._find_charge(database, charge_id)
         assert charge is not None
         return charge
 

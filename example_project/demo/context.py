@@ -1,4 +1,4 @@
-"""What all scenes share: the customers, the servers that they call, and the counts of what they paid."""
+"""The customers, servers and checks that all scenes share."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from ..payments.models import CardPayment, Charge
 from .client import REPLAYED, Answer, Request, post
 from .faultproxy import FaultProxy
 from .processor import ProcessorServer
-from .serving import ApiServer, FragileApi
-from .story import Story
+from .report import Report
+from .serving import ApiServer, KillableApi
 
 OPENING_BALANCE = 1000_00
 
 
 class Customer:
-    """Somebody with an account and a token."""
+    """A user with an account and an API token."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -28,7 +28,7 @@ class Customer:
         self.spent = 0
 
     def charge(self, amount: int, *, key: str | None = None) -> Request:
-        """A request to charge this customer, with a reference to find it by in the books."""
+        """Build a request to charge this customer, with a unique reference."""
         body = {
             "account": str(self.account.pk),
             "amount": amount,
@@ -42,17 +42,21 @@ class Customer:
         return ledger.balance(self.account)
 
 
-class Stage:
+class Context:
     """The customers, the API that they call, and the card processor behind it.
 
-    :param fragile: the same API, which can lose a worker at the failpoints of the scenes.
+    :param killable_api: a second server of the API, whose workers the scenes can kill.
     """
 
-    def __init__(self, story: Story, api: ApiServer, fragile: FragileApi, processor: ProcessorServer) -> None:
-        self.say, self.claim = story.say, story.claim
-        self.show = story.show
-        self.api, self.fragile = api, fragile
-        self.alice, self.bob, self.carol = Customer("Alice"), Customer("Bob"), Customer("Carol")
+    def __init__(self, report: Report, api: ApiServer, killable_api: KillableApi, processor: ProcessorServer) -> None:
+        self.say = report.say
+        self.check = report.check
+        self.show = report.show
+        self.api = api
+        self.killable_api = killable_api
+        self.alice = Customer("Alice")
+        self.bob = Customer("Bob")
+        self.carol = Customer("Carol")
         self.processor = processor.control
         self.sent: list[Customer] = []
 
@@ -65,17 +69,17 @@ class Stage:
         return answer
 
     def charges(self, customers: Sequence[Customer]) -> Counter[str]:
-        """How often money was taken for each order: by our own ledger, and by what the card processor says."""
+        """Count the charges of each order, in the shop's database and at the card processor."""
         accounts = [customer.account for customer in customers]
         taken = Charge.objects.filter(account__in=accounts).exclude(status=Charge.Status.DECLINED)
         times = Counter(taken.values_list("reference", flat=True))
         by_card = self.processor.charges_by_reference()
         for payment in CardPayment.objects.filter(account__in=accounts):
             times[payment.reference] += by_card[str(payment.pk)]
-        return +times
+        return +times  # The plus drops the orders with a count of zero.
 
     def count(self, *customers: Customer) -> Mapping[str, int]:
-        """What these customers sent, and what they paid for it."""
+        """Count the requests and charges of these customers, for the final table."""
         charges = self.charges(customers)
         return {
             "requests sent": sum(sender in customers for sender in self.sent),
@@ -83,18 +87,18 @@ class Stage:
             "charged twice": sum(times > 1 for times in charges.values()),
         }
 
-    def lose_worker(self, customer: Customer, request: Request, *, at: str) -> None:
+    def post_and_kill_worker(self, customer: Customer, request: Request, *, at: str) -> None:
         """Send a request whose worker kills itself."""
-        self.fragile.kill_at(at)
-        lost = self.post(self.fragile, customer, request)
-        died = self.fragile.was_killed_at(at)
-        self.claim("the worker died and the client heard nothing", lost.lost and died, lost)
+        self.killable_api.kill_at(at)
+        lost = self.post(self.killable_api, customer, request)
+        died = self.killable_api.was_killed_at(at)
+        self.check("the worker died and the client heard nothing", lost.lost and died, lost)
 
-    def claim_replay(self, first: Answer, again: Answer) -> None:
-        self.claim("the next retry: the same status", first.status == again.status, f"{first}, then {again}")
-        self.claim("the same bytes", first.body == again.body, f"{first.body!r}, then {again.body!r}")
-        self.claim(f"and {REPLAYED}: true", again.replayed and not first.replayed, f"{first}, then {again}")
+    def check_replay(self, first: Answer, again: Answer) -> None:
+        self.check("the next retry: the same status", first.status == again.status, f"{first}, then {again}")
+        self.check("the same bytes", first.body == again.body, f"{first.body!r}, then {again.body!r}")
+        self.check(f"and {REPLAYED}: true", again.replayed and not first.replayed, f"{first}, then {again}")
 
-    def claim_balance(self, customer: Customer) -> None:
+    def check_balance(self, customer: Customer) -> None:
         expected = OPENING_BALANCE - customer.spent
-        self.claim(f"{customer.name} has {expected / 100:.2f}", customer.balance == expected, customer.balance / 100)
+        self.check(f"{customer.name} has {expected / 100:.2f}", customer.balance == expected, customer.balance / 100)

@@ -1,4 +1,4 @@
-"""What the demo leaves for the admin, and how to get there."""
+"""Creates unfinished payments to look at in the admin."""
 
 from __future__ import annotations
 
@@ -26,14 +26,17 @@ from ..processor import Fault, Planned, ProcessorControl
 from ..serving import ApiServer
 
 LONG_AGO = timedelta(hours=20)
-"""The bank forgets a key after a day. So long before that, a sweeper hands over to a person."""
+"""The bank forgets a key after a day. At this age, the sweeper leaves the decision to a person."""
 
 
-def invite(api: ApiServer, processor: ProcessorControl) -> None:
-    """Leave a payment that needs a decision and one that is held, and say where they can be seen."""
-    _let_somebody_decide(_leave_unanswered(api, processor, amount=35_00), processor)
+def prepare_admin(api: ApiServer, processor: ProcessorControl) -> None:
+    """Create one payment that needs a decision and one that is held, and print how to log in."""
+    old_key = _leave_unanswered(api, processor, amount=35_00)
+    _send_to_review(old_key, processor)
     key = _leave_unanswered(api, processor, amount=42_00)
-    customer = IdempotencyKey.objects.get(key=key).scope.partition(" ")[0].rpartition(":")[2]
+    scope = IdempotencyKey.objects.get(key=key).scope
+    principal = scope.partition(" ")[0]
+    customer = principal.rpartition(":")[2]
     password = secrets.token_urlsafe(9)
     admin = User.objects.create_superuser(f"admin-{secrets.token_hex(2)}", password=password)
     needed = ("DATABASE_URL", "IDEMPOTENCY_ENCRYPTION_KEYS", "PROCESSOR_URL", "PROCESSOR_TIMEOUT")
@@ -62,8 +65,8 @@ def _leave_unanswered(api: ApiServer, processor: ProcessorControl, *, amount: in
     return payment.key
 
 
-def _let_somebody_decide(key: str, processor: ProcessorControl) -> None:
-    """Make a payment as old as one of yesterday. The sweeper asks the bank once more, and gives up."""
+def _send_to_review(key: str, processor: ProcessorControl) -> None:
+    """Backdate a payment, and let a sweep of it fail, so that it needs review."""
     record = IdempotencyKey.objects.get(key=key)
     found: Any = store_for("default").find(record.pk)
     call = found.progress.open_call
@@ -74,8 +77,8 @@ def _let_somebody_decide(key: str, processor: ProcessorControl) -> None:
     }
     IdempotencyKey.objects.filter(key=key).update(parameters=parameters, steps=steps, **times)
     processor.plan(Planned(Fault.DOWN, "look_up"))
-    # It says so at ERROR, which is right, and here on purpose.
+    # The sweeper would log an error, which is expected here.
     logging.getLogger("django_idempotency").disabled = True
     list(sweep("default", limit=10))
-    # This sweep is one of yesterday, too. Nobody can decide before its lease has expired.
+    # Backdate the sweep's lease too, because nobody can decide until it has expired.
     IdempotencyKey.objects.filter(key=key).update(lease_expires_at=F("lease_expires_at") - LONG_AGO)

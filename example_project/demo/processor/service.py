@@ -1,4 +1,4 @@
-"""A request on its way through the processor: noted, perhaps spoilt, done, answered or not."""
+"""Logs each request to the fake processor, applies its planned fault, and runs it."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
-from .book import Answer, Book
 from .faults import Fault, Gate, Plan
+from .store import Answer, Store
 
-BROKEN: Final = Answer(500, {"error": "internal"})
+INTERNAL_ERROR: Final = Answer(500, {"error": "internal"})
 OUT_OF_SERVICE: Final = Answer(503, {"error": "down"})
 
-# What a fault puts in the place of the work, and what in the place of its answer. None: no answer at all.
-INSTEAD: Final[dict[Fault | None, Answer | None]] = {
+# The answer for each fault. None closes the connection without an answer.
+FAULTS_BEFORE_EFFECT: Final[dict[Fault | None, Answer | None]] = {
     Fault.NO_ANSWER_BEFORE_EFFECT: None,
-    Fault.ERROR_BEFORE_EFFECT: BROKEN,
+    Fault.ERROR_BEFORE_EFFECT: INTERNAL_ERROR,
     Fault.DOWN: OUT_OF_SERVICE,
 }
-AFTERWARDS: Final[dict[Fault | None, Answer | None]] = {
+FAULTS_AFTER_EFFECT: Final[dict[Fault | None, Answer | None]] = {
     Fault.NO_ANSWER_AFTER_EFFECT: None,
-    Fault.ERROR_AFTER_EFFECT: BROKEN,
+    Fault.ERROR_AFTER_EFFECT: INTERNAL_ERROR,
 }
 
 
 @dataclass(frozen=True)
 class Call:
-    """What a merchant sent. ``act`` does it, given the number that it has in the log."""
+    """A request of the shop. ``act`` runs it, and takes its number in the log."""
 
     operation: str
     key: str | None
@@ -39,7 +39,7 @@ class Call:
 
 
 class Clock:
-    """The time, and what a test has added to it: a retention of a day has passed at once."""
+    """A clock that tests can set ahead, so that keys expire without waiting."""
 
     def __init__(self) -> None:
         self.ahead = 0.0
@@ -48,20 +48,20 @@ class Clock:
         return time.time() + self.ahead
 
 
-class Desk:
+class Service:
     """Serves calls from many threads."""
 
     def __init__(self, database: Path, *, key_retention: timedelta) -> None:
         self.clock = Clock()
-        self.book = Book(database, key_retention=key_retention, clock=self.clock)
+        self.store = Store(database, key_retention=key_retention, clock=self.clock)
         self.plan = Plan()
         self.gate = Gate()
 
     def serve(self, call: Call) -> Answer | None:
-        """Return the answer, or None where the client shall not get one."""
+        """Return the answer, or None to close the connection without one."""
         planned = self.plan.take(call.operation, call.key, call.reference)
         fault = planned.fault if planned else None
-        number = self.book.received(call.operation, call.key, call.reference, fault)
+        number = self.store.log_request(call.operation, call.key, call.reference, fault)
         with ExitStack() as until_answered:
             if planned and fault is Fault.SLOW:
                 until_answered.enter_context(self.gate.held(planned.seconds))
@@ -69,13 +69,13 @@ class Desk:
             if planned and fault is Fault.SLOW_ANSWER:
                 until_answered.enter_context(self.gate.held(planned.seconds))
             if answer is not None:
-                self.book.answered(number, answer.status)
+                self.store.log_answer(number, answer.status)
         return answer
 
     def _act(self, call: Call, number: int, fault: Fault | None) -> Answer | None:
-        if fault in INSTEAD:
-            return INSTEAD[fault]
+        if fault in FAULTS_BEFORE_EFFECT:
+            return FAULTS_BEFORE_EFFECT[fault]
         if fault is Fault.FORGET_KEYS:
-            self.book.forget_keys()
+            self.store.forget_keys()
         answer = call.act(number)
-        return AFTERWARDS.get(fault, answer)
+        return FAULTS_AFTER_EFFECT.get(fault, answer)
