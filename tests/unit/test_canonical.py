@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import time
 from collections import Counter
 from unittest.mock import patch
 
@@ -123,10 +122,13 @@ def ordered(value):
     return [ordered(element) for element in value] if isinstance(value, list) else value
 
 
-@pytest.mark.parametrize("text", ["1e" + "1" * 2**20, "1" * 2**20, "[" * 2**20, '"' + "\\" * 2**20])
-def test_nonsense_is_given_up_in_time(text):
-    """Quadratic work would take minutes. Processor time knows no busy neighbours."""
-    started = time.process_time()
-    with pytest.raises(ValueError, match=r"."):
+@pytest.mark.parametrize(
+    "text",
+    ["1e" + "1" * 2**20, "1" * 2**20, "[" * 2**20, '"' + "\\" * 2**20],
+    ids=["exponent", "digits", "nesting", "escapes"],
+)
+def test_a_megabyte_of_nonsense_is_refused_after_two_readings_at_most(text):
+    reading = patch.object(json.JSONDecoder, "decode", autospec=True, side_effect=json.JSONDecoder.decode)
+    with reading as decode, pytest.raises(ValueError, match=r"."):
         canonical(text)
-    assert time.process_time() - started < 1
+    assert decode.call_count <= 2
