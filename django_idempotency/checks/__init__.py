@@ -38,15 +38,15 @@ def check_settings(**_: Any) -> list[CheckMessage]:
     faults = [build_message("E001", message, hint) for message, hint in problems()]
     if faults:
         return faults  # The other checks need valid settings.
-    return [
-        *settings.check_observe_only(),
-        *(fault for alias in current().DATABASES for fault in settings.check_alias(alias)),
-        *settings.check_routing(),
-        *settings.check_key_routers(),
-        *settings.check_tenant_tables(),
-        *settings.check_atomic_requests(),
-        *settings.check_cors_headers(),
-    ]
+    faults += settings.check_observe_only()
+    for alias in current().DATABASES:
+        faults += settings.check_alias(alias)
+    faults += settings.check_routing()
+    faults += settings.check_key_routers()
+    faults += settings.check_tenant_tables()
+    faults += settings.check_atomic_requests()
+    faults += settings.check_cors_headers()
+    return faults
 
 
 @register(TAG)
@@ -61,29 +61,34 @@ def find_view_faults() -> list[Cause]:
     in_use = views_in_use()
     protections = protections_of(in_use)
     policies = resolve_policies(protections)
-    messages = [
-        *views.check_in_force(in_use),
-        *views.check_chosen_ids(in_use),
-        *views.check_outer_transactions(in_use),
-        *(fault for protection in protections for fault in views.check_protection(protection)),
-        *(fault for alias in current().DATABASES for fault in settings.check_isolation_option(alias, policies)),
-        *settings.check_late_requests(policies),
-        *views.check_tenants(protections),
-        *views.check_derived_keys(protections),
-        *views.check_shared_names(protections),
-        *check_endpoints(in_use),
-    ]
-    return group_by_cause(messages)
+
+    faults = list(views.check_in_force(in_use))
+    faults += views.check_chosen_ids(in_use)
+    faults += views.check_outer_transactions(in_use)
+    for protection in protections:
+        faults += views.check_protection(protection)
+    for alias in current().DATABASES:
+        faults += settings.check_isolation_option(alias, policies)
+    faults += settings.check_late_requests(policies)
+    faults += views.check_tenants(protections)
+    faults += views.check_derived_keys(protections)
+    faults += views.check_shared_names(protections)
+    faults += check_endpoints(in_use)
+    return group_by_cause(faults)
 
 
 @register(TAG)
 def check_operations(**_: Any) -> list[CheckMessage]:
-    return [] if problems() else list(check_definitions())
+    if problems():
+        return []
+    return list(check_definitions())
 
 
 @register(TAG)
 def check_values(**_: Any) -> list[CheckMessage]:
-    return [] if problems() else list(check_annotations())
+    if problems():
+        return []
+    return list(check_annotations())
 
 
 @register(TAG, deploy=True)
@@ -99,22 +104,29 @@ def check_databases(
     databases: Sequence[str] | None = None, *, with_encryption: bool = True, **_: Any
 ) -> list[CheckMessage]:
     """Check the databases that were named: these checks ask a server."""
-    if problems():
+    aliases = _select_aliases(databases)
+    if not aliases:
         return []
-    aliases = [alias for alias in databases or () if alias in current().DATABASES]
-    policies = resolve_policies(protections_of(views_in_use())) if aliases else []
-    return [
-        adjust_level(fault)
-        for alias in aliases
-        for fault in check_database(alias, policies, with_encryption=with_encryption)
-    ]
+    policies = resolve_policies(protections_of(views_in_use()))
+    faults: list[CheckMessage] = []
+    for alias in aliases:
+        faults += check_database(alias, policies, with_encryption=with_encryption)
+    return [adjust_level(fault) for fault in faults]
 
 
 @register(Tags.database, TAG, deploy=True)
 def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
-    if problems():
+    faults: list[CheckMessage] = []
+    for alias in _select_aliases(databases):
+        faults += check_vanished_names(alias)
+    return faults
+
+
+def _select_aliases(databases: Sequence[str] | None) -> list[str]:
+    """Return those of the databases that have keys. Only valid settings can tell."""
+    if not databases or problems():
         return []
-    return [fault for alias in databases or () if alias in current().DATABASES for fault in check_vanished_names(alias)]
+    return [alias for alias in databases if alias in current().DATABASES]
 
 
 def find_health_faults(alias: str, *, with_encryption: bool = False) -> list[CheckMessage]:

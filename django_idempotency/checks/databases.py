@@ -23,13 +23,21 @@ from ..storage.layouts import is_flat
 from ..storage.mariadb import refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transaction_state import time_limit
-from .health import check_health, is_migrating, is_testing
-from .ids import build_message
+from .health import check_health
+from .ids import build_message, short_id
 from .layouts import check_citus, report_other_layout
+from .occasions import Occasion, find_occasion, is_migrating
 from .policies import Policies, alias_of, check_isolation
 
 _APP = "django_idempotency"
+
+# SQLSTATE codes
+_LOCKED = "55P03"
 _NO_RIGHT = "42501"
+_READ_ONLY = "25006"
+
+_UNREADABLE = ("E032", "E035", "E081")
+"""After these faults, the table of keys cannot be read."""
 
 
 def check_database(alias: str, policies: Policies, *, with_encryption: bool = True) -> Iterator[CheckMessage]:
@@ -38,7 +46,7 @@ def check_database(alias: str, policies: Policies, *, with_encryption: bool = Tr
         with time_limit(alias):
             yield from _check_connection(connections[alias], policies, with_encryption=with_encryption)
     except DatabaseFailure as error:
-        if sqlstate(error) == "55P03":
+        if sqlstate(error) == _LOCKED:
             yield build_message(
                 "E030",
                 f"A table on {alias!r} is locked, and requests may wait for it too.",
@@ -46,7 +54,7 @@ def check_database(alias: str, policies: Policies, *, with_encryption: bool = Tr
             )
         elif is_missing(error):
             yield from _report_missing(alias, ["a table of this app"])
-        elif sqlstate(error) == "25006":
+        elif sqlstate(error) == _READ_ONLY:
             yield _report_read_only(alias)
         elif sqlstate(error) == _NO_RIGHT:
             yield build_message(
@@ -70,14 +78,18 @@ def _check_connection(
     alias = connection.alias
     if connection.vendor == "postgresql":
         yield from _check_server(connection, policies)
-    if connection.vendor == "mysql" and (reason := refusal(connection)):
-        yield build_message(
-            "E002",
-            f"Keys cannot be kept on {alias!r}: {reason}.",
-            "Use PostgreSQL, MariaDB 10.11 or later, or a single primary of MySQL 8.4 or later.",
-        )
-        return
-    if pending := _find_pending_migrations(connection):
+    if connection.vendor == "mysql":
+        reason = refusal(connection)
+        if reason:
+            yield build_message(
+                "E002",
+                f"Keys cannot be kept on {alias!r}: {reason}.",
+                "Use PostgreSQL, MariaDB 10.11 or later, or a single primary of MySQL 8.4 or later.",
+            )
+            return
+
+    pending = _find_pending_migrations(connection)
+    if pending:
         if is_migrating():
             return  # The checks run first. The migrations follow.
         yield build_message(
@@ -86,16 +98,25 @@ def _check_connection(
             advise_to_migrate(alias),
         )
         return
+    yield from _check_migrated(connection, policies, with_encryption=with_encryption)
+
+
+def _check_migrated(
+    connection: BaseDatabaseWrapper, policies: Policies, *, with_encryption: bool
+) -> Iterator[CheckMessage]:
     if connection.vendor == "mysql":
         write_nothing(connection)
-    faults = list(_check_table(connection, policies)) if connection.vendor == "postgresql" else []
-    yield from faults
-    can_be_read = not any(str(fault.id).endswith(("E032", "E035", "E081")) for fault in faults)
-    # Where tests are to run, nobody sweeps.
-    if can_be_read and not is_migrating() and not is_testing():
-        if connection.vendor == "postgresql":
-            inspection.lock_like_a_claim(connection)
-        yield from check_health(connection, with_encryption=with_encryption)
+    if connection.vendor == "postgresql":
+        faults = list(_check_table(connection, policies))
+        yield from faults
+        if any(short_id(fault) in _UNREADABLE for fault in faults):
+            return
+
+    if find_occasion() in (Occasion.MIGRATION, Occasion.TESTS):
+        return  # The database may be new, so that nobody has swept it.
+    if connection.vendor == "postgresql":
+        inspection.lock_like_a_claim(connection)
+    yield from check_health(connection, with_encryption=with_encryption)
 
 
 def _report_read_only(alias: str) -> CheckMessage:
@@ -136,7 +157,8 @@ def _has_tables(alias: str) -> bool:
 
 
 def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
-    alias, server = connection.alias, inspection.server(connection)
+    alias = connection.alias
+    server = inspection.server(connection)
     if server.read_only:
         yield _report_read_only(alias)
     if server.denied_for_standby:
@@ -167,7 +189,8 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
 
 
 def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterator[CheckMessage]:
-    alias, flat = connection.alias, inspection.flat_layout(connection)
+    alias = connection.alias
+    flat = inspection.flat_layout(connection)
     if bool(flat) != is_flat(alias):
         yield from report_other_layout(alias)
         return
@@ -211,19 +234,20 @@ def _check_partitions(alias: str, cover: timedelta, may_create: bool, policies: 
     if cover >= alarming_reach(current().MAX_RETENTION):
         return
     left = cover - needed_reach(longest)
-    short = left < timedelta(0)
+    is_too_short = left < timedelta(0)
     if cover >= alarming_reach(longest):
-        then = f"Functions may keep theirs for {current().MAX_RETENTION}, and are refused without a partition."
+        consequence = f"Functions may keep theirs for {current().MAX_RETENTION}, and are refused without a partition."
     elif may_create:
-        then = "If nobody makes more, a request has to."
-    elif short:
-        then = "Claims are refused with 503."
+        consequence = "If nobody makes more, a request has to."
+    elif is_too_short:
+        consequence = "Claims are refused with 503."
     else:
-        then = f"Claims are refused with 503 in {left.total_seconds() / 86400:.1f} days, if nobody makes more."
-    reach = f"end {cover.total_seconds() / 86400:.1f} days from now" if cover else "do not cover this moment"
+        consequence = f"Claims are refused with 503 in {left.total_seconds() / 86400:.1f} days, if nobody makes more."
+    days = cover / timedelta(days=1)
+    reach = f"end {days:.1f} days from now" if cover else "do not cover this moment"
     yield build_message(
-        "E036" if short and not may_create else "W037",
-        f"The partitions of {alias!r} {reach}, and records are kept for {longest}. {then}",
+        "E036" if is_too_short and not may_create else "W037",
+        f"The partitions of {alias!r} {reach}, and records are kept for {longest}. {consequence}",
         f"Run manage.py idempotency partitions --database {alias} as the owner of the table, once a day, or "
         "the task make_partitions. If that changes nothing, a partition is being detached: run idempotency prune.",
     )

@@ -24,14 +24,14 @@ _SAMPLE = 5000
 
 def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMessage]:
     """:param is_thorough: read all sealed records instead of a sample, if the project uses encryption."""
-    listed = {key.id for key in current().ENCRYPTION_KEYS or ()}
-    chunks = split(connections[alias]) if is_thorough and listed else [_sample_sealed(alias)]
+    configured = {key.id for key in current().ENCRYPTION_KEYS or ()}
     needed = {
-        "sealed records": {each for chunk in chunks for each in needed_by_records(chunk.filter(expires_at__gt=Now()))},
+        "sealed records": _find_needed_by_sealed(alias, read_all=is_thorough and bool(configured)),
         "claims in flight": set(needed_by_records(claims_in_flight(alias))),
         "staged tasks": set(needed_by_staged_tasks(alias)),
     }
-    for key_id in sorted({each for ids in needed.values() for each in ids} - listed):
+    missing = set().union(*needed.values()) - configured
+    for key_id in sorted(missing):
         users = " and ".join(name for name, ids in needed.items() if key_id in ids)
         yield build_message(
             "W074",
@@ -39,6 +39,14 @@ def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMes
             "Put it back at the end of IDEMPOTENCY['ENCRYPTION_KEYS']. Until then, retries that need it get 503, and "
             "such operations and tasks wait.",
         )
+
+
+def _find_needed_by_sealed(alias: str, *, read_all: bool) -> set[bytes]:
+    chunks = split(connections[alias]) if read_all else [_sample_sealed(alias)]
+    key_ids: set[bytes] = set()
+    for chunk in chunks:
+        key_ids.update(needed_by_records(chunk.filter(expires_at__gt=Now())))
+    return key_ids
 
 
 def _sample_sealed(alias: str) -> QuerySet[IdempotencyKey]:

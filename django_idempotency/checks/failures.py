@@ -23,7 +23,8 @@ from .ids import build_message
 _REPEATEDLY = 3
 _FAILED_SHARE = 0.1
 # A view also releases its key when it refuses wrong input. So releases count only if hardly any run succeeds.
-_MANY_RELEASED, _RELEASED_SHARE = 5, 0.9
+_MANY_RELEASED = 5
+_RELEASED_SHARE = 0.9
 # So many runs in a row would hardly succeed if that share still failed.
 _RUNS_TO_RECOVER = 30
 
@@ -39,7 +40,8 @@ def has_failed_repeatedly() -> Q:
 
 def report_failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
     claims = unfinished_keys(alias).filter(has_failed_repeatedly())
-    if oldest := claims.order_by("claimed_at").values_list("pk", flat=True).first():
+    oldest = claims.order_by("claimed_at").values_list("pk", flat=True).first()
+    if oldest:
         yield build_message(
             "W070",
             f"{number_of(number, 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
@@ -60,7 +62,8 @@ def check_failing_endpoints() -> Iterator[CheckMessage]:
 
 def _describe_lasting_failures(endpoint: str, hour: Counter[str], latest: Counter[str]) -> str | None:
     """Return None if the failures are few, or over."""
-    if not (_describe_failures(hour) or _describe_failures(latest)) or _has_recovered(latest):
+    has_many_failures = _describe_failures(hour) or _describe_failures(latest)
+    if not has_many_failures or _has_recovered(latest):
         return None
     held = RequestOutcome.HELD.value
     if hour[held] and not _may_have_held_keys(endpoint):
@@ -92,7 +95,8 @@ def _may_have_held_keys(endpoint: str) -> bool:
 
 def _describe_failures(counts: Counter[str]) -> str | None:
     """Return None if the failures are few."""
-    runs, failed = (sum(counts[each.value] for each in outcomes) for outcomes in (_RUNS, _FAILURES))
+    runs = sum(counts[each.value] for each in _RUNS)
+    failed = sum(counts[each.value] for each in _FAILURES)
     if failed >= max(_REPEATEDLY, _FAILED_SHARE * runs):
         return f"{failed} attempts ended in 503 or lost their lease, and {number_of(runs, 'run')} began"
     released = counts[RequestOutcome.RELEASED.value]

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
@@ -36,6 +35,7 @@ from ..storage.staged_tasks import measure_backlog
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
 from .ids import build_message, short_id
+from .occasions import Occasion, find_occasion
 
 HEALTH = {
     "E030": "Connect to the primary",
@@ -73,7 +73,8 @@ _MOST_CLAIMS = 1000
 # cores) leave 250,000 dead rows. More than that is what vacuum could not remove.
 _MOST_DEAD = 250_000
 # Autovacuum should start at a tenth of this. After ten minutes without a vacuum, it does not run on this table.
-_SOME_DEAD, _NO_VACUUM = 10_000, timedelta(minutes=10)
+_SOME_DEAD = 10_000
+_NO_VACUUM = timedelta(minutes=10)
 
 
 def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> Iterator[CheckMessage]:
@@ -85,7 +86,8 @@ def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> I
     yield from _check_unanswered_calls(connection.alias)
     yield from _check_unsent_tasks(connection.alias)
     if with_encryption:
-        yield from check_encryption_keys(connection.alias, is_thorough=_is_checking_deployment())
+        is_deployment = find_occasion() is Occasion.DEPLOYMENT
+        yield from check_encryption_keys(connection.alias, is_thorough=is_deployment)
     if troubled.failing:
         yield from report_failing_keys(connection.alias, troubled.failing)
     if connection.alias == current().DATABASES[0]:  # It has the counts of all.
@@ -101,26 +103,20 @@ def adjust_level(message: CheckMessage) -> CheckMessage:
     Only ``check --deploy`` stops at each of them. Many containers run ``check --database`` and ``migrate`` when they
     start, and must start even if a key needs review. If a fault keeps a migration from being applied, that one fails.
     """
-    if _is_checking_deployment() and short_id(message) in HEALTH:
-        return Error(message.msg, hint=message.hint, obj=message.obj, id=message.id)
-    # Tests that send no key need no migrations of this app.
-    if (is_migrating() and short_id(message) in HEALTH) or (is_testing() and short_id(message) == "E032"):
-        return CheckWarning(message.msg, hint=message.hint, obj=message.obj, id=message.id)
+    if short_id(message) not in HEALTH:
+        return message
+    occasion = find_occasion()
+    if occasion is Occasion.DEPLOYMENT:
+        return _copy_as(Error, message)
+    if occasion is Occasion.MIGRATION:
+        return _copy_as(CheckWarning, message)
+    if occasion is Occasion.TESTS and short_id(message) == "E032":
+        return _copy_as(CheckWarning, message)  # Tests that send no key need no migrations of this app.
     return message
 
 
-def _is_checking_deployment() -> bool:
-    return sys.argv[1:2] == ["check"] and "--deploy" in sys.argv
-
-
-def is_testing() -> bool:
-    return sys.argv[1:2] == ["test"]
-
-
-def is_migrating() -> bool:
-    """Return ``True`` under ``migrate``, or a command that another package puts in its place, ``False`` otherwise."""
-    command = "".join(sys.argv[1:2])
-    return "migrate" in command and command.isidentifier()  # The module that gunicorn serves has a dot or a colon.
+def _copy_as(level: type[Error | CheckWarning], message: CheckMessage) -> CheckMessage:
+    return level(message.msg, hint=message.hint, obj=message.obj, id=message.id)
 
 
 def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
@@ -194,8 +190,10 @@ def _check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:
     unanswered = sorted(call for call in skip_unreadable(alias, claims) if call is not None)
     if unanswered:
         left, first = unanswered[0]
-        is_past = left <= timedelta(0)
-        when = f"was forgotten {in_words(-left)} ago" if is_past else f"will be forgotten in {in_words(left)}"
+        if left <= timedelta(0):
+            when = f"was forgotten {in_words(-left)} ago"
+        else:
+            when = f"will be forgotten in {in_words(left)}"
         yield build_message(
             "W051",
             f"Other systems did not answer {number_of(len(unanswered), 'call')} on {alias!r}, and forget calls after "
@@ -206,13 +204,19 @@ def _check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:
 
 def _find_time_left(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
     """Return for how long the other system remembers the open call of a claim. None if the call may be sent again."""
-    definition = load_operations().get(claim.operation) if claim.operation else None
+    if not claim.operation:
+        return None
+    definition = load_operations().get(claim.operation)
     if definition is None or claim.steps is None:
         return None
     call = Progress.from_documents(claim.operation, {}, claim.steps).open_call
-    if call is None or call.started_at is None or not overdue(definition.options_of(call), call, now=now):
+    if call is None or call.started_at is None:
         return None
-    return definition.options_of(call).retention - timedelta(seconds=now - call.started_at), claim.pk
+    options = definition.options_of(call)
+    if not overdue(options, call, now=now):
+        return None
+    age = timedelta(seconds=now - call.started_at)
+    return options.retention - age, claim.pk
 
 
 def _check_pruning(alias: str) -> Iterator[CheckMessage]:
@@ -237,8 +241,9 @@ def _check_pruning(alias: str) -> Iterator[CheckMessage]:
 def _check_vacuum(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
     upkeep = inspection.upkeep(connection)
     ago = upkeep.vacuumed
-    never = ago is None or ago > _NO_VACUUM
-    if upkeep.dead < (_SOME_DEAD if never else _MOST_DEAD):
+    is_vacuum_running = ago is not None and ago <= _NO_VACUUM
+    limit = _MOST_DEAD if is_vacuum_running else _SOME_DEAD
+    if upkeep.dead < limit:
         return
     when = "it was never vacuumed" if ago is None else f"the last vacuum was {in_words(ago)} ago"
     yield build_message(

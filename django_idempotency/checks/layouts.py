@@ -10,8 +10,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.wording import advise_to_migrate
 from ..storage import citus
 from ..storage.layouts import is_flat
-from .health import is_migrating
 from .ids import build_message
+from .occasions import is_migrating
 
 
 def check_citus(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
@@ -33,9 +33,10 @@ def check_citus(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
 
 
 def report_other_layout(alias: str) -> Iterator[CheckMessage]:
-    if not is_migrating():
-        yield build_message(
-            "E081",
-            f"The table of keys on {alias!r} is not as IDEMPOTENCY['FLAT_DATABASES'] says.",
-            advise_to_migrate(alias) if is_flat(alias) else f"It has no partitions. List {alias!r} there.",
-        )
+    if is_migrating():
+        return
+    message = f"The table of keys on {alias!r} is not as IDEMPOTENCY['FLAT_DATABASES'] says."
+    if is_flat(alias):
+        yield build_message("E081", message, advise_to_migrate(alias))
+    else:
+        yield build_message("E081", message, f"It has no partitions. List {alias!r} there.")

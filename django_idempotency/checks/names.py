@@ -54,20 +54,28 @@ def _find_used_endpoints(alias: str) -> list[str]:
 
 def _find_vanished(endpoints: list[str]) -> Iterator[tuple[str, str]]:
     """Yield each name that the code does not have, and how to keep it."""
-    views, drf = views_in_use(), drf_inspection()
-    handlers = {name for protection in protections_of(views) for name, _ in protection.endpoints}
+    views = views_in_use()
+    drf = drf_inspection()
+    handlers: set[str] = set()
+    for protection in protections_of(views):
+        handlers.update(name for name, _method in protection.endpoints)
     # Only a request shows which of their handlers are protected.
     undecided = {view.name for view in views if drf and drf.has_policy_hook(view)}
     autodiscover_modules("tasks")
     functions = {*load_operations(), *registered_names()}
     for endpoint in endpoints:
+        # An endpoint is "name:method", or "name:action:method" in a viewset.
         name, *action, method = map(unquote, endpoint.split(":"))
         if method == "RUN":
-            # The name of a task may follow that of the function.
-            if functions.isdisjoint({name, name.rpartition(":")[0]}):
+            without_task = name.rpartition(":")[0]  # The name of a task may follow that of the function.
+            if name not in functions and without_task not in functions:
                 yield name, f'Keep the name: @once(name="{name}", ...). If it has that name, import it in tasks.py.'
-        elif (handler := ":".join([name, *action])) not in handlers and name not in undecided:
-            if action and any(each.startswith(f"{name}:") for each in handlers):
-                yield handler, f"Keep the name {action[0]!r} for the action, and keep it protected."
-            else:
-                yield name, f'Keep the name: endpoint="{name}" in the policy or the decorator of the view.'
+            continue
+        handler = ":".join([name, *action])
+        if handler in handlers or name in undecided:
+            continue
+        has_other_actions = any(each.startswith(f"{name}:") for each in handlers)
+        if action and has_other_actions:
+            yield handler, f"Keep the name {action[0]!r} for the action, and keep it protected."
+        else:
+            yield name, f'Keep the name: endpoint="{name}" in the policy or the decorator of the view.'

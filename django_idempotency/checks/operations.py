@@ -14,25 +14,26 @@ from .ids import build_message
 
 
 def check_definitions() -> Iterator[CheckMessage]:
-    for each in load_operations().values():
-        policy = current().resolve(each.policy)
-        for system, options in each.systems.items():
-            yield from _check_system(each, system, options)
-        pause = each.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
+    for definition in load_operations().values():
+        policy = current().resolve(definition.policy)
+        for system, options in definition.systems.items():
+            yield from _check_system(definition, system, options)
+        pause = definition.time_for_sweeper  # Not the lease: nobody else can finish the operation before it ends.
         if policy.longest_pause < pause.total_seconds():
             yield build_message(
                 "W061",
-                f"While the outcome of {each.name!r} is unknown, a client may be told to wait for {in_seconds(pause)} "
-                "after the lease (stale_after and a minute). That is more than half of the retention of "
-                f"{in_seconds(policy.retention)}. If another process finishes the operation meanwhile, and its record "
-                "expires before the retry, the operation runs again.",
+                f"While the outcome of {definition.name!r} is unknown, a client may be told to wait for "
+                f"{in_seconds(pause)} after the lease (stale_after and a minute). That is more than half of the "
+                f"retention of {in_seconds(policy.retention)}. If another process finishes the operation meanwhile, "
+                "and its record expires before the retry, the operation runs again.",
                 f"Raise the retention of the operation to at least {in_seconds(2 * pause)}, or lower stale_after.",
-                each.name,
+                definition.name,
             )
 
 
 def _check_system(definition: Definition, system: str | None, options: CallOptions) -> Iterator[CheckMessage]:
-    cap, policy = current().RENEWAL_CAP, current().resolve(definition.policy)
+    cap = current().RENEWAL_CAP
+    policy = current().resolve(definition.policy)
     to = f" to {system!r}" if system else ""
     if options.timeout >= cap:
         yield build_message(

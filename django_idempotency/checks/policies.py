@@ -22,15 +22,20 @@ Policies = Sequence[tuple[str, ResolvedPolicy]]
 
 def resolve_policies(protections: Sequence[Protection]) -> Policies:
     """Return each protected view with its policy. If there is none yet, the settings stand for it."""
-    named = [(protection.view, resolve_policy(protection)) for protection in protections]
-    sound = [(view, policy) for view, policy in named if isinstance(policy, ResolvedPolicy)]
-    return sound or [("the settings", current().resolve(IdempotencyPolicy()))]
+    policies = []
+    for protection in protections:
+        policy = resolve_policy(protection)
+        if isinstance(policy, ResolvedPolicy):  # E021 reports the others.
+            policies.append((protection.view, policy))
+    return policies or [("the settings", current().resolve(IdempotencyPolicy()))]
 
 
 def alias_of(policy: ResolvedPolicy) -> str | None:
     """Return the database that keys go to under a policy, or None if only a request can tell."""
+    if callable(policy.using):
+        return None
     if policy.using is not None:
-        return None if callable(policy.using) else policy.using
+        return policy.using
     alias = written_to(IdempotencyKey)
     # A router that finds no tenant raises an error, or leaves the answer to Django.
     is_left_open = router.routers and alias == DEFAULT_DB_ALIAS and alias not in current().DATABASES
@@ -39,13 +44,15 @@ def alias_of(policy: ResolvedPolicy) -> str | None:
 
 def check_isolation(id: str, alias: str, level: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level of a database."""
-    here = [(who, policy.mode) for who, policy in policies if alias_of(policy) in (alias, None)]
-    atomic = [who for who, mode in here if mode is IdempotencyMode.ATOMIC]
+    atomic = []
+    for view, policy in policies:
+        if policy.mode is IdempotencyMode.ATOMIC and alias_of(policy) in (alias, None):
+            atomic.append(view)
     if atomic and level != "read committed":
         yield build_message(
             id,
             f"Transactions on {alias!r} are {level.upper()}. Under this level one key can be claimed twice, so claims "
             f"in ATOMIC mode get 503. The mode is ATOMIC for {name_some(atomic)}.",
             "Use READ COMMITTED on this alias. Or use IdempotencyMode.LEASED. The whole view then has one snapshot, "
-            "which can be older than its locks: see docs/explanation/limits.md.",
+            "which can be older than its locks. So a view that relies on select_for_update() needs READ COMMITTED.",
         )

@@ -49,7 +49,8 @@ def check_observe_only() -> Iterator[CheckMessage]:
 
 def check_alias(alias: str) -> Iterator[CheckMessage]:
     """Check one of IDEMPOTENCY['DATABASES']."""
-    vendor, entry = connections[alias].vendor, connections.settings[alias]
+    vendor = connections[alias].vendor
+    entry = connections.settings[alias]
     # A project may be built without any database. Django gives it the dummy backend then.
     has_database = any(each["ENGINE"] != "django.db.backends.dummy" for each in connections.settings.values())
     if has_database and vendor not in ("postgresql", "mysql", "sqlite"):
@@ -88,11 +89,7 @@ def check_alias(alias: str) -> Iterator[CheckMessage]:
             f"AUTOCOMMIT is off on {alias!r}, so transaction.atomic() does not commit there.",
             "Leave AUTOCOMMIT on. A response could be sent otherwise whose effect is never committed.",
         )
-    # Another alias may migrate the same database, with the role that owns the tables.
-    place = itemgetter("HOST", "PORT", "NAME")
-    alike = (other for other in connections if place(connections.settings[other]) == place(entry))
-    # If each tenant has a schema, the answer of the router depends on the schema that is in use.
-    if not (have_tenants_schemas() or any(router.allow_migrate_model(each, IdempotencyKey) for each in alike)):
+    if not _may_be_migrated(alias):
         yield build_message(
             "E005",
             f"A router prevents the migrations of this app on {alias!r}.",
@@ -102,6 +99,18 @@ def check_alias(alias: str) -> Iterator[CheckMessage]:
         )
 
 
+def _may_be_migrated(alias: str) -> bool:
+    if have_tenants_schemas():
+        return True  # The answer of the router depends on the schema that is in use.
+    # Another alias may migrate the same database, with the role that owns the tables.
+    address_of = itemgetter("HOST", "PORT", "NAME")
+    address = address_of(connections.settings[alias])
+    for other, entry in connections.settings.items():
+        if address_of(entry) == address and router.allow_migrate_model(other, IdempotencyKey):
+            return True
+    return False
+
+
 def check_routing() -> Iterator[CheckMessage]:
     """Check the database that keys go to by default, and whether any effect goes there."""
     alias = alias_of(current().resolve(IdempotencyPolicy()))
@@ -109,7 +118,10 @@ def check_routing() -> Iterator[CheckMessage]:
         return
     yield from check_listed(alias, "By default, keys")
     ours = set(apps.get_app_config("django_idempotency").get_models())
-    written = {alias if follows_key(model) else written_to(model) for model in apps.get_models() if model not in ours}
+    others = [model for model in apps.get_models() if model not in ours]
+    if any(follows_key(model) for model in others):
+        return
+    written = {written_to(model) for model in others}
     if written and written.isdisjoint({alias, None}):
         yield build_message(
             "E006",
@@ -143,7 +155,8 @@ def follows_key(model: type[Model]) -> bool:
 def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type) -> Iterator[CheckMessage]:
     """Check that an ``IdempotentModelAdmin`` keeps its keys in the database whose rows it shows."""
     with suppress(ImproperlyConfigured):  # Another check reports it.
-        of_keys, of_rows = alias_of(current().resolve(policy)), written_to(model)
+        of_keys = alias_of(current().resolve(policy))
+        of_rows = written_to(model)
         # An admin that names its database may also save there by itself, without a router.
         are_apart = policy.using is None and None not in (of_keys, of_rows)
         is_misled = follows_key(model)
@@ -173,8 +186,11 @@ def check_hidden_databases() -> Iterator[CheckMessage]:
 
 def check_tenant_tables() -> Iterator[CheckMessage]:
     """Check that no schema of a tenant gets a table of keys. Its requests would use that one."""
-    for setting, listed_apps in _apps_of_tenants().items() if have_tenants_schemas() else ():
-        if any(getattr(each, "name", each).partition(".")[0] == "django_idempotency" for each in listed_apps):
+    if not have_tenants_schemas():
+        return
+    for setting, tenant_apps in _apps_of_tenants().items():
+        names = [getattr(app, "name", app) for app in tenant_apps]
+        if any(name.partition(".")[0] == "django_idempotency" for name in names):
             yield build_message(
                 "E059",
                 f"{setting} gives each tenant a table of keys. The sweeper, the pruner and status see only that of the "
@@ -187,9 +203,11 @@ def check_tenant_tables() -> Iterator[CheckMessage]:
 def _apps_of_tenants() -> dict[str, Iterable[Any]]:
     """Return the apps that tenants have tables of, by the setting that lists them."""
     if apps.is_installed("django_pgschemas"):
-        setting, public = "TENANTS", "public"
+        setting = "TENANTS"
+        public = "public"
     elif getattr(django_settings, "HAS_MULTI_TYPE_TENANTS", False):
-        setting, public = "TENANT_TYPES", getattr(django_settings, "PUBLIC_SCHEMA_NAME", "public")
+        setting = "TENANT_TYPES"
+        public = getattr(django_settings, "PUBLIC_SCHEMA_NAME", "public")
     else:
         return {"TENANT_APPS": getattr(django_settings, "TENANT_APPS", ())}
     kinds = getattr(django_settings, setting, {}).items()
@@ -198,7 +216,8 @@ def _apps_of_tenants() -> dict[str, Iterable[Any]]:
 
 def check_atomic_requests() -> Iterator[CheckMessage]:
     wrapped = {alias: entry for alias, entry in connections.settings.items() if entry["ATOMIC_REQUESTS"]}
-    if len({(entry["HOST"], entry["PORT"]) for entry in wrapped.values()}) > 1:
+    servers = {(entry["HOST"], entry["PORT"]) for entry in wrapped.values()}
+    if len(servers) > 1:
         yield build_message(
             "W014",
             f"ATOMIC_REQUESTS is on for several servers ({', '.join(wrapped)}). Each request opens a transaction on "
@@ -209,11 +228,11 @@ def check_atomic_requests() -> Iterator[CheckMessage]:
 
 
 def check_late_requests(policies: Policies) -> Iterator[CheckMessage]:
-    blind = [view for view, policy in policies if policy.refuse_late and not policy.trust_uuid7]
-    if blind and not current().FIRST_SENT_HEADER:
+    need_header = [view for view, policy in policies if policy.refuse_late and not policy.trust_uuid7]
+    if need_header and not current().FIRST_SENT_HEADER:
         yield build_message(
             "W016",
-            f"{name_some(blind)} should refuse late requests (refuse_late), and no request says when it was "
+            f"{name_some(need_header)} should refuse late requests (refuse_late), and no request says when it was "
             "first sent.",
             "Name a header for that time in IDEMPOTENCY['FIRST_SENT_HEADER'], or set trust_uuid7 if the keys have it.",
         )
@@ -223,9 +242,9 @@ def check_cors_headers() -> Iterator[CheckMessage]:
     """Check what django-cors-headers lets pages on other origins send and read. By default, it is none of ours."""
     if not apps.is_installed("corsheaders"):
         return
-    views, drf = views_in_use(), drf_inspection()
-    preconditions = sorted({name for view in views for name in drf.find_precondition_headers(view)}) if drf else []
-    if missing := _find_unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions):
+    preconditions = _find_precondition_headers()
+    missing = _find_unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions)
+    if missing:
         yield build_message(
             "W015",
             f"Pages on other origins may not send {' and '.join(missing)}: the browser refuses the request, and only "
@@ -233,7 +252,8 @@ def check_cors_headers() -> Iterator[CheckMessage]:
             f"Add {' and '.join(map(repr, missing))} to CORS_ALLOW_HEADERS. If your settings have none yet: from "
             f"corsheaders.defaults import default_headers; CORS_ALLOW_HEADERS = [*default_headers, *{missing}]",
         )
-    if missing := _find_unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After", "ETag" if preconditions else None):
+    missing = _find_unlisted("CORS_EXPOSE_HEADERS", REPLAYED, "Retry-After", "ETag" if preconditions else None)
+    if missing:
         yield build_message(
             "W015",
             f"Pages on other origins cannot read {' and '.join(missing)}, which they need for their next request.",
@@ -241,9 +261,22 @@ def check_cors_headers() -> Iterator[CheckMessage]:
         )
 
 
+def _find_precondition_headers() -> list[str]:
+    views = views_in_use()  # First, because the URLconf may be what imports the REST framework.
+    drf = drf_inspection()
+    if drf is None:
+        return []
+    headers: set[str] = set()
+    for view in views:
+        headers.update(drf.find_precondition_headers(view))
+    return sorted(headers)
+
+
 def _find_unlisted(setting: str, *headers: str | None) -> list[str]:
     known = {name.lower() for name in getattr(django_settings, setting, ())}
-    return [name for name in headers if name and known.isdisjoint({name.lower(), "*"})]
+    if "*" in known:
+        return []
+    return [name for name in headers if name and name.lower() not in known]
 
 
 def check_listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
@@ -264,7 +297,8 @@ _LEVELS = {1: "read uncommitted", 2: "read committed", 3: "repeatable read", 4: 
 
 def check_isolation_option(alias: str, policies: Policies) -> Iterator[CheckMessage]:
     """Check the isolation level in the settings. ``databases`` checks the default of the server."""
-    vendor, options = connections[alias].vendor, connections.settings[alias]["OPTIONS"]
+    vendor = connections[alias].vendor
+    options = connections.settings[alias]["OPTIONS"]
     level = options.get("isolation_level")
     if vendor == "postgresql" and level in _LEVELS:
         yield from check_isolation("E007", alias, _LEVELS[level], policies)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import InitVar
@@ -25,6 +24,7 @@ from ..core.values.registry import class_named, find_class_name, find_functions
 from ..discovery.operations import load_operations
 from ..functions import registered_functions
 from .ids import build_message
+from .occasions import Occasion, find_occasion
 
 _JSON = (dict, list, str, bool, float, NoneType)
 
@@ -32,7 +32,8 @@ _JSON = (dict, list, str, bool, float, NoneType)
 def check_annotations() -> Iterator[CheckMessage]:
     _import_functions()
     for name, definition in list(load_operations().items()):
-        for each in list(signature_of(definition.function).parameters.values())[1:]:
+        parameters = list(signature_of(definition.function).parameters.values())
+        for each in parameters[1:]:  # The first one is op.
             yield from _judge(f"The parameter {each.name!r}", name, each.annotation, definition.function)
     for name, function in registered_functions().items():
         yield from _judge("The result", name, signature_of(function).return_annotation, function)
@@ -42,7 +43,7 @@ def _import_functions() -> None:
     if getattr(settings, "ROOT_URLCONF", None):
         _ = get_resolver().url_patterns  # This imports the views.
     # Nearly every command runs the checks. The others must not import modules that the project leaves to its workers.
-    if sys.argv[1:2] == ["check"]:
+    if find_occasion() in (Occasion.CHECK, Occasion.DEPLOYMENT):
         for app in apps.get_app_configs():
             with suppress(Exception):  # The app has no tasks, or they need what only a worker has.
                 import_module(f"{app.name}.tasks")
@@ -50,7 +51,9 @@ def _import_functions() -> None:
 
 def _judge(what: str, name: str, annotation: Any, function: Callable[..., Any]) -> Iterator[CheckMessage]:
     # One at a time, so that an annotation that cannot be resolved does not hide the others.
-    hints = _resolve(SimpleNamespace(__annotations__={"it": annotation}), getattr(getmodule(function), "__dict__", {}))
+    annotated = SimpleNamespace(__annotations__={"it": annotation})
+    module_globals = getattr(getmodule(function), "__dict__", {})
+    hints = _resolve(annotated, module_globals)
     for cls in dict.fromkeys(_find_lost(hints, [], in_class=False)):
         yield build_message(
             "W062",
@@ -102,8 +105,11 @@ def _parts_of(hint: Any) -> list[Any]:
 
 
 def _comes_back(cls: Any, *, in_class: bool) -> bool:
-    if name := find_class_name(cls):
+    name = find_class_name(cls)
+    if name:
         return class_named(name) is cls
     if find_functions(cls) or find_money_type(cls) or Protocol in cls.__bases__:
         return True
-    return any(issubclass(kept, cls) for kept in ((*_JSON, *KEPT_IN_CLASSES) if in_class else _JSON))
+    if in_class and any(issubclass(kept, cls) for kept in KEPT_IN_CLASSES):
+        return True
+    return any(issubclass(kept, cls) for kept in _JSON)

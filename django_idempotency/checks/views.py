@@ -40,7 +40,10 @@ def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
                 view.name,
             )
     if drf is not None:
-        for where, what, hint in sorted({fault for view in views for fault in drf.find_faults(view)}):
+        faults = set()
+        for view in views:
+            faults.update(drf.find_faults(view))
+        for where, what, hint in sorted(faults):
             yield build_message("E020", f"It {what}, which has no effect.", hint, where)
 
 
@@ -94,7 +97,9 @@ def _find_outer_transactions(view: ViewInUse) -> dict[str, set[str]]:
 def _databases_of_keys(view: ViewInUse) -> set[str | None]:
     policies = [resolve_policy(protection) for protection in protections_of([view])]
     aliases = {alias_of(policy) for policy in policies if isinstance(policy, ResolvedPolicy)}
-    return aliases if aliases and None not in aliases else {*current().DATABASES}
+    if not aliases or None in aliases:  # Only a request can tell, so it may be any of them.
+        return set(current().DATABASES)
+    return aliases
 
 
 def check_protection(protection: Protection) -> Iterator[CheckMessage]:
@@ -103,7 +108,8 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     if isinstance(policy, str):
         yield build_message("E021", policy, "Correct the policy, or the setting that it names.", protection.view)
         return
-    if alias := alias_of(policy):
+    alias = alias_of(policy)
+    if alias:
         yield from check_listed(alias, "Its keys", protection.view)
         yield from _check_models(protection, alias)
     if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
@@ -135,7 +141,8 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
             "Check access in permission_classes too, and silence this check then.",
             protection.view,
         )
-    if released := policy.outcomes.released_successes:
+    released = policy.outcomes.released_successes
+    if released:
         yield build_message(
             "W029",
             f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and the writes of "
@@ -147,9 +154,11 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
 
 
 def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
+    if not protection.endpoints:
+        return
     # If a queryset names the database of the keys, the view may write there by itself.
     models = {model for model, _ in protection.models if (model, alias) not in protection.models}
-    for model in sorted(models if protection.endpoints else (), key=str):
+    for model in sorted(models, key=str):
         written = written_to(model)
         if written not in (alias, None) and not follows_key(model):
             yield build_message(
@@ -271,12 +280,14 @@ def check_shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessa
             by_name[endpoint].append(protection)
     for (name, _method), sharing in by_name.items():
         views = {each.identity for each in sharing}
-        named = any(getattr(each.policy, "endpoint", None) for each in sharing)
+        if len(views) == 1:
+            continue
+        is_named_by_policy = any(getattr(each.policy, "endpoint", None) for each in sharing)
         message = "Several views have this endpoint name for one method, so one replays responses of another."
-        if len(views) > 1 and named:
+        if is_named_by_policy:
             hint = "Unless they are one endpoint to clients, set another endpoint in each policy."
             yield build_message("W026", message, hint, name)
-        elif len(views) > 1:
+        else:
             hint = (
                 "If they are one view, protect it once, and use that in each URL. Otherwise use functools.wraps in the "
                 "decorators below the protection, or set endpoint in each policy."

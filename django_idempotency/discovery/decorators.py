@@ -25,8 +25,9 @@ _HARMLESS = (
 def has_unknown_decorator(handler: Any) -> bool:
     """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
     for layer in filter(wraps_another, layers_of(handler)):
-        listed = [getattr(each, "__module__", "") for each in decorators_in(layer)]
-        modules = listed or [defining_module(layer)]
+        modules = [getattr(each, "__module__", "") for each in decorators_in(layer)]
+        if not modules:  # It is no method_decorator.
+            modules = [defining_module(layer)]
         if not all(module.startswith(_HARMLESS) for module in modules):
             return True
     return False

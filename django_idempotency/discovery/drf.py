@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -73,21 +74,36 @@ def has_unreached_mixin(view: ViewInUse) -> bool:
 
 
 def _find_declared(view: ViewInUse) -> list[Protection]:
-    cls = view.cls
-    base, hooks = _read_attribute(view, "idempotency_policy"), find_inherited(cls.__mro__, "get_idempotency_policy")
-    # An override may choose among other policies, and never read this one.
-    if not any(mentions(hook, "idempotency_policy") for hook in hooks):
-        base = None
-    alike: dict[int, tuple[Any, list[tuple[str, str]]]] = {}
+    base = _find_base_policy(view)
+    # override() may return a new policy each time, so the handlers are grouped by what declares their policy.
+    policies: dict[int, Any] = {}
+    handlers: dict[int, list[tuple[str, str]]] = defaultdict(list)
     for method, name, _handler in find_handlers(view):
-        mark = next(iter(find_marks(cls, name)), None)
+        mark = next(iter(find_marks(view.cls, name)), None)
         if mark is None and base is None:
             continue
-        policy = base if mark is None else mark.override(base if isinstance(base, IdempotencyPolicy) else None)
-        # override() may return a new policy each time, so the handlers of a mark are grouped by the mark.
-        alike.setdefault(id(mark or base), (policy, []))[1].append((method, name))
-    protections = (_build_protection(view, policy, handlers) for policy, handlers in alike.values())
+        group = id(mark or base)
+        policies.setdefault(group, _apply_mark(mark, base))
+        handlers[group].append((method, name))
+    protections = [_build_protection(view, policies[group], handlers[group]) for group in handlers]
     return [each for each in protections if each.endpoints or each.meant_for]
+
+
+def _find_base_policy(view: ViewInUse) -> Any:
+    """Return the ``idempotency_policy`` of the view. None if its ``get_idempotency_policy`` never reads that."""
+    hooks = find_inherited(view.cls.__mro__, "get_idempotency_policy")
+    if any(mentions(hook, "idempotency_policy") for hook in hooks):
+        return _read_attribute(view, "idempotency_policy")
+    return None
+
+
+def _apply_mark(mark: Mark | None, base: Any) -> Any:
+    """Return the policy of a handler. ``base`` is whatever the project has set, which may be no policy."""
+    if mark is None:
+        return base
+    if isinstance(base, IdempotencyPolicy):
+        return mark.override(base)
+    return mark.override(None)
 
 
 def has_policy_hook(view: ViewInUse) -> bool:
@@ -104,9 +120,12 @@ def find_precondition_headers(view: ViewInUse) -> list[str]:
 
 def lets_clients_choose_automatic_id(view: ViewInUse) -> bool:
     """Return ``True`` if ``create_by_put`` writes a field that the database numbers, ``False`` otherwise."""
-    for model, _ in _find_models(view) if _creates_by_put(view) else ():
+    if not _creates_by_put(view):
+        return False
+    for model, _ in _find_models(view):
         with suppress(FieldDoesNotExist):
-            if isinstance(find_id_fields(model, _read_attribute(view, "lookup_field"))[-1], AutoField):
+            fields = find_id_fields(model, _read_attribute(view, "lookup_field"))
+            if isinstance(fields[-1], AutoField):
                 return True
     return False
 
@@ -121,26 +140,52 @@ def _creates_by_put(view: ViewInUse) -> bool:
 
 
 def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:
-    # A view that chooses the policy for each request may add any method.
-    by_default = UNSAFE_METHODS if has_policy_hook(view) else current().METHODS
-    cls, methods = view.cls, getattr(policy, "methods", None) or by_default
-    handlers = [(method, name) for method, name in declared if method in methods]
-    endpoint = getattr(policy, "endpoint", None) or dotted_path(cls)
-    actions = hasattr(cls, "as_view") and own_attribute(view.view, "actions") is not None
-    called = [each for _, name in handlers for each in find_called(cls, name)]
-    is_placed = all(_names_own_database(getattr(cls, name)) for _, name in handlers)
+    """:param declared: the HTTP method and the name of each handler that has this policy."""
+    cls = view.cls
+    methods = _find_policy_methods(view, policy)
+    protected = [(method, name) for method, name in declared if method in methods]
+    names = sorted({name for _, name in protected or declared})
+
+    called: list[Any] = []
+    for _, name in protected:
+        called += find_called(cls, name)
+
+    models: frozenset[Any] = frozenset()
+    if not all(_names_own_database(getattr(cls, name)) for _, name in protected):
+        models = _find_models(view)
+
+    meant_for: frozenset[str] = frozenset()
+    if _is_meant_for(view, declared):
+        meant_for = frozenset(method for method, _ in declared)
+
     return Protection(
-        view=f"{view.name} ({', '.join(sorted({name for _, name in handlers or declared}))})",
+        view=f"{view.name} ({', '.join(names)})",
         policy=policy,
-        endpoints=frozenset((f"{endpoint}:{name}" if actions else endpoint, method) for method, name in handlers),
+        endpoints=_name_endpoints(view, policy, protected),
         identity=id(original_of(cls)),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
-        models=frozenset() if is_placed else _find_models(view),
-        meant_for=frozenset(method for method, _ in declared) if _is_meant_for(view, declared) else frozenset(),
+        models=models,
+        meant_for=meant_for,
     )
+
+
+def _find_policy_methods(view: ViewInUse, policy: Any) -> frozenset[str]:
+    if getattr(policy, "methods", None):
+        return frozenset(policy.methods)
+    if has_policy_hook(view):  # It may add any method.
+        return UNSAFE_METHODS
+    return frozenset(current().METHODS)
+
+
+def _name_endpoints(view: ViewInUse, policy: Any, handlers: list[tuple[str, str]]) -> frozenset[tuple[str, str]]:
+    endpoint = getattr(policy, "endpoint", None) or dotted_path(view.cls)
+    is_viewset = own_attribute(view.view, "actions") is not None
+    if is_viewset:
+        return frozenset((f"{endpoint}:{action}", method) for method, action in handlers)
+    return frozenset((endpoint, method) for method, _ in handlers)
 
 
 def _is_meant_for(view: ViewInUse, handlers: list[tuple[str, str]]) -> bool:
@@ -150,7 +195,8 @@ def _is_meant_for(view: ViewInUse, handlers: list[tuple[str, str]]) -> bool:
         return True
     is_of_url = "idempotency_policy" in (own_attribute(view.view, "initkwargs") or {})
     is_of_class = own_attribute(view.view, "actions") is None and IdempotencyMixin in cls.__bases__
-    return (is_of_url or is_of_class) and len(handlers) == len([*find_handlers(view)]) and not has_policy_hook(view)
+    are_all_handlers = len(handlers) == len(list(find_handlers(view)))
+    return (is_of_url or is_of_class) and are_all_handlers and not has_policy_hook(view)
 
 
 def _is_marked(handler: Any) -> bool:

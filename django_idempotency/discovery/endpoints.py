@@ -66,33 +66,51 @@ def find_endpoints(views: Iterable[ViewInUse] | None = None) -> list[Endpoint]:
 
 def find_webhook_endpoints() -> set[str]:
     """Return the names of the endpoints in ROOT_URLCONF whose policy does not compare the bodies of events."""
-    return {
-        f"{name}:{method}"
-        for each in protections_of(views_in_use())
-        if isinstance(getattr(each.policy, "fingerprint", None), EventRules)
-        for name, method in each.endpoints
-    }
+    names: set[str] = set()
+    for protection in protections_of(views_in_use()):
+        rules = getattr(protection.policy, "fingerprint", None)
+        if isinstance(rules, EventRules):
+            names.update(f"{name}:{method}" for name, method in protection.endpoints)
+    return names
 
 
 def _endpoints_of(view: ViewInUse) -> Iterator[Endpoint]:
-    policies, drf, ninja = _policies_of(view), drf_inspection(), ninja_inspection()
+    policies = _policies_of(view)
+    drf = drf_inspection()
     has_hook = drf is not None and drf.has_policy_hook(view)
-    # The methods that the view takes, and what handles each of them.
-    names = (ninja and ninja.find_handlers(view)) or dict.fromkeys(find_unsafe_methods(view), view.name)
     omitted = view.omission.methods if view.omission else frozenset()
-    expected = current().METHODS | omitted
-    for method in names.keys() & ((expected - _methods_behind_signatures(view)) | policies.keys()):
-        is_protected = has_hook or method in policies
-        omission = view.omission if method in omitted and not is_protected else None
+    expected = (current().METHODS | omitted) - _methods_behind_signatures(view)
+    for method, name in _name_handlers(view).items():
+        if method not in expected and method not in policies:
+            continue
         for url in _urls_of(view):
-            policy = None if has_hook else policies.get(method)
-            yield Endpoint(url, method, names[method], is_protected, policy, omission)
+            if has_hook:
+                yield Endpoint(url, method, name, is_protected=True, policy=None)
+            elif method in policies:
+                yield Endpoint(url, method, name, is_protected=True, policy=policies[method])
+            elif method in omitted:
+                yield Endpoint(url, method, name, is_protected=False, policy=None, omission=view.omission)
+            else:
+                yield Endpoint(url, method, name, is_protected=False, policy=None)
+
+
+def _name_handlers(view: ViewInUse) -> dict[str, str]:
+    """Return the methods that the view takes, each with the name of what handles it."""
+    ninja = ninja_inspection()
+    if ninja is not None:
+        operations: dict[str, str] = ninja.find_handlers(view)
+        if operations:
+            return operations
+    return dict.fromkeys(find_unsafe_methods(view), view.name)
 
 
 def _methods_behind_signatures(view: ViewInUse) -> set[str]:
     """Return the methods that are either protected or refused, because their policy has a ``verify``."""
-    signed = (each for each in protections_of([view]) if getattr(each.policy, "verify", None) is not None)
-    return {method for each in signed for method in each.meant_for}
+    methods: set[str] = set()
+    for protection in protections_of([view]):
+        if getattr(protection.policy, "verify", None) is not None:
+            methods |= protection.meant_for
+    return methods
 
 
 def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:

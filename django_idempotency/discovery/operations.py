@@ -37,7 +37,8 @@ def load_operations() -> dict[str, Definition]:
 
 def _load_views() -> None:
     try:
-        if urlconf := getattr(settings, "ROOT_URLCONF", None):
+        urlconf = getattr(settings, "ROOT_URLCONF", None)
+        if urlconf:
             get_resolver(urlconf).url_patterns  # noqa: B018 - which imports them
     except Exception:  # A worker may lack what only the views need.
         logger.exception("The views cannot be imported, so operations that are declared there are unknown.")

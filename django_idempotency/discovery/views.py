@@ -131,14 +131,14 @@ def views_in_use() -> list[ViewInUse]:
     """Return each view of ROOT_URLCONF once. Other URLconfs (``request.urlconf``) are not checked."""
     if not getattr(settings, "ROOT_URLCONF", None):
         return []
-    found: dict[tuple[int, Omission | None], ViewInUse] = {}
+    views: dict[tuple[int, Omission | None], ViewInUse] = {}
     for view in _find_views(get_resolver()):
         key = id(view.callback), view.omission
-        if key in found:
-            found[key] = replace(found[key], routes=found[key].routes + view.routes)
+        if key in views:
+            views[key] = replace(views[key], routes=views[key].routes + view.routes)
         else:
-            found[key] = view
-    return list(found.values())
+            views[key] = view
+    return list(views.values())
 
 
 def inspect_view(callback: Any) -> ViewInUse:
@@ -161,9 +161,17 @@ def find_named_models(*values: Any) -> frozenset[tuple[type[Model], str | None]]
 
     Each comes with the database that ``using()`` has named, or None.
     """
-    found = [(each.model, named_database(each)) for each in values if issubclass(type(each), QuerySet | Manager)]
-    found += [(each, None) for each in values]
-    return frozenset(pair for pair in found if issubclass(type(pair[0]), ModelBase))
+    models = set()
+    for value in values:
+        model = value
+        database = None
+        # isinstance() would evaluate a lazy object.
+        if issubclass(type(value), QuerySet | Manager):
+            model = value.model
+            database = named_database(value)
+        if issubclass(type(model), ModelBase):
+            models.add((model, database))
+    return frozenset(models)
 
 
 def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
@@ -180,11 +188,18 @@ def find_handlers(view: ViewInUse) -> Iterator[tuple[str, str, Any]]:
 
 def find_unsafe_methods(view: ViewInUse) -> set[str]:
     """Return the unsafe methods that a view takes: all of them, if it is a function without ``require_POST`` or so."""
-    methods = set(UNSAFE_METHODS)
-    if names := getattr(view.cls, "http_method_names", None):
-        allowed = {method for method in methods if method.lower() in names}
-        methods = allowed if _answers_in_dispatch(view) else {method for method, _, _ in find_handlers(view)}
-    return methods.intersection(*filter(None, map(required_methods, layers_of(view.callback))))
+    allowed = getattr(view.cls, "http_method_names", None)
+    if not allowed:
+        methods = set(UNSAFE_METHODS)
+    elif _answers_in_dispatch(view):
+        methods = {method for method in UNSAFE_METHODS if method.lower() in allowed}
+    else:
+        methods = {method for method, _, _ in find_handlers(view)}
+    for layer in layers_of(view.callback):
+        required = required_methods(layer)
+        if required:
+            methods.intersection_update(required)
+    return methods
 
 
 def _answers_in_dispatch(view: ViewInUse) -> bool:
@@ -255,16 +270,19 @@ def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
 
 def _list_decorators_above_protection(layer: Any) -> Sequence[Any]:
     """Return the decorators that one ``method_decorator`` puts around ``idempotent_view``."""
-    listed = decorators_in(layer)
-    ours = (place for place, each in enumerate(listed) if dotted_path(each).startswith("django_idempotency."))
-    return listed[next(ours, len(listed)) :]
+    decorators = decorators_in(layer)  # the innermost first
+    for position, decorator in enumerate(decorators):
+        if dotted_path(decorator).startswith("django_idempotency."):
+            return decorators[position:]
+    return []
 
 
 def _find_views(
     resolver: Any, prefix: str = "", *, in_admin: bool = False, inherited: Omission | None = None
 ) -> Iterator[ViewInUse]:
     for pattern in resolver.url_patterns:
-        route, omission = f"{prefix}{pattern.pattern}", omission_of(pattern) or inherited
+        route = f"{prefix}{pattern.pattern}"
+        omission = omission_of(pattern) or inherited
         if isinstance(pattern, URLResolver):
             yield from _find_views(pattern, route, in_admin=in_admin or _is_admin_site(pattern), inherited=omission)
         elif isinstance(pattern, URLPattern):
@@ -312,9 +330,12 @@ def _skip_to_named_class(dispatch: Any, classes: list[type]) -> list[type]:
 
 
 def _has_method_that_dispatches(cls: type) -> bool:
-    members = (member for base in cls.__mro__ for name, member in vars(base).items() if name != "dispatch")
-    # isinstance() would evaluate a lazy object.
-    return any(type(member) is FunctionType and mentions(member, "dispatch") for member in members)
+    for base in cls.__mro__:
+        for name, member in vars(base).items():
+            is_function = type(member) is FunctionType  # isinstance() would evaluate a lazy object.
+            if is_function and name != "dispatch" and mentions(member, "dispatch"):
+                return True
+    return False
 
 
 def _list_dispatches(classes: Iterable[type]) -> list[Any]:

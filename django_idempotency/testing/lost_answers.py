@@ -40,7 +40,8 @@ class LostAnswers:
     """The calls of one request, over all its attempts."""
 
     def __init__(self, effects: Callable[[], int], outside: Callable[[], int]) -> None:
-        self._effects, self._outside = effects, outside
+        self._effects = effects
+        self._outside = outside
         self._sends: defaultdict[str, list[_Send]] = defaultdict(list)
         self.doubled: list[str] = []
         """The calls that took effect twice."""
@@ -75,8 +76,10 @@ class LostAnswers:
 
     def _attempt(self, name: str, fn: Callable[[str], Any], lost: list[str], key: str) -> Any:
         claim: Any = find_current_claim()
-        definition, call = registry[claim.progress.operation], claim.progress.step(name)
-        resolver, is_first = definition.resolver_of(call), name not in self._sends
+        definition = registry[claim.progress.operation]
+        call = claim.progress.step(name)
+        resolver = definition.resolver_of(call)
+        is_first = name not in self._sends
         if definition.void is not None and name not in self.reversible:
             self.reversible.append(name)
         if resolver is not None and is_first:
@@ -90,25 +93,31 @@ class LostAnswers:
             self._judge(name, self._sends[name][0], sent)
         elif resolver is None and definition.void is None:
             self.doubts[name] = "the other system takes no keys, so a resolver or a person would have to decide"
-        # The operation goes on with the result of the resolver, which shows whether that has the right form.
-        answer = (self._check_resolver(resolver, name, sent.answer) if resolver else None) or sent.answer
+        answer = sent.answer
+        if resolver is not None:
+            # The operation goes on with the result of the resolver, which shows whether that has the right form.
+            answer = self._check_resolver(resolver, name, sent.answer) or sent.answer
         if answer.declined:
             raise Declined(answer.result)
         return answer.result
 
     def _send(self, name: str, fn: Callable[[str], Any], key: str) -> _Send:
-        effects, outside = self._effects(), self._outside()
+        effects = self._effects()
+        outside = self._outside()
         try:
             try:
-                result, is_declined = awaited(fn(key)), False
+                result = awaited(fn(key))
+                is_declined = False
             except Declined as declined:
-                result, is_declined = declined.result, True
+                result = declined.result
+                is_declined = True
             answer = Happened(as_stored(result, f"the result of the call {name!r}"), is_declined)
         except Exception as error:
             self.error = error
             raise
         has_effect = self._effects() > effects
-        return _Send(answer, has_effect, has_effect or self._outside() > outside)
+        is_counted = has_effect or self._outside() > outside
+        return _Send(answer, has_effect, is_counted)
 
     def _check_resolver(self, resolver: Resolver, name: str, sent: Happened | None) -> Happened | None:
         """Ask the resolver, before the call is sent or with its true answer. Return what it has found."""
@@ -116,7 +125,8 @@ class LostAnswers:
         try:
             found = ask_resolver(resolver, claim.store.find(claim.row.id))
         except Exception as error:  # noqa: BLE001 - it fails the check
-            self.error, self.wrong_resolvers[name] = error, f"has raised {error!r}"
+            self.error = error
+            self.wrong_resolvers[name] = f"has raised {error!r}"
             return None
         if sent is None:
             if isinstance(found, Happened) and not self.has_earlier_runs:

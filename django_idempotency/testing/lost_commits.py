@@ -23,7 +23,8 @@ def losing_commits() -> Iterator[None]:
 
 @contextmanager
 def _rolled_back(alias: str) -> Iterator[None]:
-    connection, serials = connections[alias], []
+    connection = connections[alias]
+    serials = []
     with atomic_of_test_case(alias):
         yield
         if connection.vendor == "sqlite":  # Only SQLite rolls its counters back.

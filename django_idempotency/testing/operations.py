@@ -16,6 +16,7 @@ from ..claims.hold_reasons import UnansweredCall, UnexecutedCall
 from ..conf import current
 from ..core.errors import OutcomeUnknown
 from ..core.fingerprint import Content, JsonBody
+from ..core.progress import Progress
 from ..core.scope import build_scope, endpoint_name
 from ..core.states import ClaimVersion
 from ..functions import run_under_key
@@ -67,7 +68,8 @@ def recover_operations(*, after: timedelta = timedelta(0)) -> list[Answer]:
 
 def sweep_now(alias: str, record_id: UUID) -> SweptClaim:
     """Sweep a claim without waiting for its lease."""
-    store, claims = store_for(alias), claims_in_flight(alias).filter(pk=record_id)
+    store = store_for(alias)
+    claims = claims_in_flight(alias).filter(pk=record_id)
     claims.update(lease_expires_at=F("claimed_at") - timedelta(days=1))
     seen: Any = claims.values_list("pk", "owner_token", "lease_expires_at").get()
     record = store.take_seen(ClaimVersion(*seen), uuid4(), lease=current().LEASE.total_seconds())
@@ -78,14 +80,29 @@ def sweep_now(alias: str, record_id: UUID) -> SweptClaim:
 
 def let_time_pass(alias: str, duration: timedelta) -> None:
     """Move the times of all claims in flight into the past. A test cannot move the clock of the database."""
-    claims, seconds = claims_in_flight(alias), duration.total_seconds()
-    claims.update(**{name: F(name) - duration for name in ("claimed_at", "lease_expires_at", "held_at")})
+    claims = claims_in_flight(alias)
+    claims.update(
+        claimed_at=F("claimed_at") - duration,
+        lease_expires_at=F("lease_expires_at") - duration,
+        held_at=F("held_at") - duration,
+    )
     claims.exclude(needs_review()).update(sweep_after=F("sweep_after") - duration)
-    for record in map(store_for(alias).find, claims.values_list("pk", flat=True)):
-        if record is not None and (progress := record.progress) is not None:
-            aged = (replace(step, started_at=step.started_at and step.started_at - seconds) for step in progress.steps)
-            parameters, steps = write_progress(record.id, replace(progress, steps=tuple(aged)))
-            claims.filter(pk=record.id).update(parameters=parameters, steps=steps)
+    for record_id in claims.values_list("pk", flat=True):
+        record = store_for(alias).find(record_id)
+        if record is None or record.progress is None:
+            continue
+        parameters, steps = write_progress(record.id, _backdate_steps(record.progress, duration))
+        claims.filter(pk=record.id).update(parameters=parameters, steps=steps)
+
+
+def _backdate_steps(progress: Progress, duration: timedelta) -> Progress:
+    steps = []
+    for step in progress.steps:
+        if step.started_at:
+            steps.append(replace(step, started_at=step.started_at - duration.total_seconds()))
+        else:
+            steps.append(step)
+    return replace(progress, steps=tuple(steps))
 
 
 def usable_databases() -> Iterator[str]:

@@ -55,10 +55,12 @@ class Report:
     """What could still go wrong, and how to try it."""
 
     def __str__(self) -> str:
-        parts = [f"Sent to {self.endpoint} under one Idempotency-Key:", *self.tried]
+        lines = [f"Sent to {self.endpoint} under one Idempotency-Key:"]
+        lines += [f"  - {each}" for each in self.tried]
         if self.not_tried:
-            parts += ["Not tried:", *self.not_tried]
-        return "\n".join(part if part.endswith(":") else f"  - {part}" for part in parts)
+            lines.append("Not tried:")
+            lines += [f"  - {each}" for each in self.not_tried]
+        return "\n".join(lines)
 
 
 class RetrySafety:
@@ -109,10 +111,12 @@ class RetrySafety:
         __tracebackhide__ = True
         if method.upper() not in UNSAFE_METHODS:
             raise ValueError(f"{method.upper()} changes nothing, so a retry is safe. Check a method such as POST.")
-        if kill and (reason := why_one_connection()):
-            raise ValueError(f"kill=True starts processes that need connections of their own: {reason}")
+        if kill and why_one_connection():
+            raise ValueError(f"kill=True starts processes that need connections of their own: {why_one_connection()}")
+
         key = {current().HEADER: str(uuid4())}
-        request = Request(method.upper(), url, *encode(data, format), headers={**key, **(headers or {})}, sign=sign)
+        body, content_type = encode(data, format)
+        request = Request(method.upper(), url, body, content_type, headers={**key, **(headers or {})}, sign=sign)
         request = request.with_signature()  # This may choose the id of the event, which all attempts must share.
         stranger = other_user or make_stranger(user)
         trial = _Trial(request, client_of(user), effects, outside, kill)
@@ -120,25 +124,25 @@ class RetrySafety:
             trial.try_from_scratch(sent)
         trial.try_attempts(at_once)
         trial.try_wrong_signature()
-        if other_data is None and isinstance(data, Mapping):
-            other_data = {**data, "retry_safety": "another body"}
-        if other_data is None:
-            trial.report.not_tried.append("another body under the same key: pass other_data")
-        elif other_data != data:
-            trial.try_other_body(replace(request, body=encode(other_data, format)[0]))
-        trial.try_other_callers(user, stranger, other_headers and {**key, **other_headers})
+        trial.try_other_body(data, other_data, format)
+        if other_headers:
+            other_headers = {**key, **other_headers}
+        trial.try_other_callers(user, stranger, other_headers)
         trial.try_voids()
-        left_out = {
-            "another caller, if the headers name the caller: pass other_headers": headers and other_headers is None,
-            "calls of other systems, and tasks: pass outside": outside is None,
-            "calls that differ after lost commits: pass sent": sent is None and trial.calls.were_made,
-            "a worker that is killed: pass kill=True": not kill,
-        }
-        trial.report.not_tried += (what for what, applies in left_out.items() if applies)
+
+        not_tried = trial.report.not_tried
+        if headers and other_headers is None:
+            not_tried.append("another caller, if the headers name the caller: pass other_headers")
+        if outside is None:
+            not_tried.append("calls of other systems, and tasks: pass outside")
+        if sent is None and trial.calls.were_made:
+            not_tried.append("calls that differ after lost commits: pass sent")
+        if not kill:
+            not_tried.append("a worker that is killed: pass kill=True")
         if trial.obstacles:
             lines = [f"RetrySafety could not try on {trial.report.endpoint}:", *trial.obstacles]
             warnings.warn("\n  - ".join(lines), NotTriedWarning, stacklevel=2)
-            trial.report.not_tried += trial.obstacles
+            not_tried.extend(trial.obstacles)
         return trial.report
 
 
@@ -153,7 +157,7 @@ class _Trial:
     kill: bool
 
     def __post_init__(self) -> None:
-        self.before = self.effects()
+        self.effects_before = self.effects()
         self.report = Report(f"{self.request.method} {self.request.url}")
         self.calls = LostAnswers(self.effects, self._count_outside)
         self.obstacles: list[str] = []
@@ -163,7 +167,8 @@ class _Trial:
         """Run the request twice on databases that forget it, and compare what it sends."""
         __tracebackhide__ = True
         # Other systems remember these runs, and the later attempts must be new to them.
-        request, self.calls.has_earlier_runs = self._with_new_key(), True
+        request = self._with_new_key()
+        self.calls.has_earlier_runs = True
         runs = []
         for what in ("the request under a key of its own, whose commits are lost", "that request from scratch"):
             with losing_commits():
@@ -175,36 +180,39 @@ class _Trial:
                 self._fail(f"After lost commits, a call differs: first {first!r}, then {again!r}.", _DERIVE)
         if not runs[0]:
             self.obstacles.append("calls that differ after lost commits: sent() has returned no new call")
-        self.before = self.effects()
+        self.effects_before = self.effects()
 
     def try_attempts(self, at_once: int) -> None:
         """Send the request until there is a response: first it fails, then it arrives several times, then again."""
         __tracebackhide__ = True
         if self.kill:
             self._kill_workers()
-        sent = [self._count_outside()]
+        outside_counts = [self._count_outside()]
         # What a worker sends to others is not counted here. So if workers send the rest, this process fails twice.
-        for _ in range(1 + self.kill):
+        failures = 2 if self.kill else 1
+        for _ in range(failures):
             self._fail_before_commit()
-            sent.append(self._count_outside())
-        self.obstacles += (f"a lost answer to the call {name!r}: {why}" for name, why in self.calls.doubts.items())
+            outside_counts.append(self._count_outside())
+        for name, why in self.calls.doubts.items():
+            self.obstacles.append(f"a lost answer to the call {name!r}: {why}")
         responses = self._send_at_once(at_once)
-        if self.effects() == self.before and all(each.status_code in (409, 503) for each in responses):
+        if self.effects() == self.effects_before and all(each.status_code in (409, 503) for each in responses):
             # A busy database can turn them all away, and then there is nothing to replay yet.
             self.obstacles.append("a race that one request wins: all were told to retry. Run the check again")
             _let_leases_expire()
             responses.append(self._send())
             self._note("the same request, alone", responses[-1:])
-        sent.append(self._count_outside())
+        outside_counts.append(self._count_outside())
         again = self._send()
         self._note("the same request, as if no response had arrived", [again])
         self._judge([*responses, again])
-        if sent[-1] < self._count_outside():
+        if self._count_outside() > outside_counts[-1]:
             self._fail(
                 "A replay sends mails or calls another system.",
                 "Do it in the handler. Decorators above the protection, dispatch and finalize_response run each time.",
             )
-        if sent[0] < sent[1] < sent[2]:
+        at_start, after_first_run, after_second_run = outside_counts[:3]
+        if at_start < after_first_run < after_second_run:
             self._fail(
                 "The view sends mails or calls another system. Its first attempt was rolled back, and it did so again.",
                 "Do it in transaction.on_commit, or in an operation, which records its calls.",
@@ -241,8 +249,17 @@ class _Trial:
                 "Set verify in the policy, and let it return False for a wrong signature. A replay skips the view.",
             )
 
-    def try_other_body(self, request: Request) -> None:
+    def try_other_body(self, data: Any, other_data: Any, format: str) -> None:
         __tracebackhide__ = True
+        if other_data is None and isinstance(data, Mapping):
+            other_data = {**data, "retry_safety": "another body"}
+        if other_data is None:
+            self.report.not_tried.append("another body under the same key: pass other_data")
+            return
+        if other_data == data:  # The policy compares only the key.
+            return
+        body, _ = encode(other_data, format)
+        request = replace(self.request, body=body)
         response = request.send(self.client)
         self._note("another body", [response])
         is_same_event = request.sign is not None and REPLAYED in response
@@ -290,8 +307,13 @@ class _Trial:
                     response = self._send()
             finally:
                 failpoints.arm("")
-            when = f"the call {lost[0]!r}" if lost else "its effect and before its COMMIT"
-            self._note("the request" + f", which fails after {when}" * (response.status_code >= 500), [response])
+            if response.status_code < 500:
+                what = "the request"
+            elif lost:
+                what = f"the request, which fails after the call {lost[0]!r}"
+            else:
+                what = "the request, which fails after its effect and before its COMMIT"
+            self._note(what, [response])
             _let_leases_expire()
             if self.calls.doubled:
                 self._fail(f"The call {self.calls.doubled[0]!r} was sent again, and taken for a new one.", _SEND_KEY)
@@ -324,29 +346,38 @@ class _Trial:
             survivors = send_in_workers(self._send, count, "after_commit:kill")
             self._note(f"the same request, to {count} workers at once, each killed if it commits", survivors)
             return [each for each in survivors if each is not None]
-        reason = why_one_connection() if count > 1 else "at_once is 1"
-        if not reason:
+        if count <= 1:
+            self.report.not_tried.append("equal requests at once: at_once is 1")
+        elif why_one_connection():
+            self.obstacles.append(f"equal requests at once: {why_one_connection()}")
+        else:
             responses = send_in_threads(self._send, count)
             self._note(f"the same request, {count} times at once", responses)
             return responses
-        (self.obstacles if count > 1 else self.report.not_tried).append(f"equal requests at once: {reason}")
         responses = [self._send()]
         self._note("the same request", responses)
         return responses
 
     def _judge(self, responses: Sequence[Any]) -> None:
         __tracebackhide__ = True
-        effects, last = self.effects() - self.before, responses[-1]
+        effects = self.effects() - self.effects_before
+        last = responses[-1]
         advice = _SEPARATE if any(REPLAYED in each for each in responses) else _PROTECT
         if effects > 1:
             self._fail(f"One request has {effects} effects.", advice)
         if last.status_code >= 400:
-            advice = _PROTECT if effects else _CORRECT + _CLEAN_UP * self.kill
+            if effects:
+                advice = _PROTECT
+            elif self.kill:
+                advice = _CORRECT + _CLEAN_UP
+            else:
+                advice = _CORRECT
             cause = repr(self.calls.error) if self.calls.error else _explain(last)
             self._fail(f"No retry succeeds: {cause}", advice)
         if effects < 1:
             self._fail("The request succeeds, and effects() is as before.", _COUNT)
-        if len({each.getvalue() for each in responses if each.status_code < 400}) > 1:
+        bodies = {each.getvalue() for each in responses if each.status_code < 400}
+        if len(bodies) > 1:
             self._fail("The retry got another response than the first attempt.", advice)
         if REPLAYED not in last:
             # Its first attempt could not be made to fail, so the requests at once were no race for a new key.
@@ -354,10 +385,13 @@ class _Trial:
 
     def _note(self, what: str, responses: Sequence[Any]) -> None:
         came_back = ", ".join(map(_summarize, responses))
-        self.report.tried.append(f"{what}: {came_back}. Effects: {self.effects() - self.before}")
+        self.report.tried.append(f"{what}: {came_back}. Effects: {self.effects() - self.effects_before}")
 
     def _count_outside(self) -> int:
-        return len(getattr(mail, "outbox", ())) + (self.outside() if self.outside else 0)
+        count = len(getattr(mail, "outbox", ()))
+        if self.outside:
+            count += self.outside()
+        return count
 
     def _fail(self, fault: str, advice: str) -> NoReturn:
         __tracebackhide__ = True
@@ -438,9 +472,16 @@ def _let_leases_expire() -> None:
 
 
 def _summarize(response: Any) -> str:
-    return "no response" if response is None else f"{response.status_code}{' replayed' * (REPLAYED in response)}"
+    if response is None:
+        return "no response"
+    if REPLAYED in response:
+        return f"{response.status_code} replayed"
+    return str(response.status_code)
 
 
 def _explain(response: Any) -> str:
-    error = getattr(response, "exc_info", None)
-    return repr(error[1]) if error else f"{response.status_code} {response.content[:300].decode(errors='replace')}"
+    exc_info = getattr(response, "exc_info", None)
+    if exc_info:
+        return repr(exc_info[1])
+    excerpt = response.content[:300].decode(errors="replace")
+    return f"{response.status_code} {excerpt}"

@@ -32,7 +32,7 @@ from ..conf import current
 Send = Callable[[], Any]
 Sign = Callable[[bytes, Mapping[str, str]], Mapping[str, str]]
 
-_PATIENCE = 60
+_WORKER_TIMEOUT = 60
 """Seconds until a worker that hangs ends itself."""
 
 
@@ -62,8 +62,9 @@ def encode(data: Any, format: str) -> tuple[str | bytes, str]:
         return encode_multipart(BOUNDARY, data), MULTIPART_CONTENT
     if format != "json":
         raise ValueError(f"The format must be json or multipart, not {format}.")
-    is_raw = data is None or isinstance(data, str | bytes)
-    return (data or b"") if is_raw else json.dumps(data, cls=DjangoJSONEncoder), "application/json"
+    if data is None or isinstance(data, str | bytes):
+        return data or b"", "application/json"
+    return json.dumps(data, cls=DjangoJSONEncoder), "application/json"
 
 
 class RetrySafetyClient(APIClient):
@@ -102,17 +103,18 @@ def why_one_connection() -> str:
 
 
 def send_in_threads(send: Send, count: int) -> list[Any]:
-    together = Barrier(count)
+    barrier = Barrier(count)
 
     def act() -> Any:
         try:
-            together.wait()
+            barrier.wait()
             return send()
         finally:
             connections.close_all()
 
     with ThreadPoolExecutor(count) as pool:
-        return [future.result() for future in [pool.submit(act) for _ in range(count)]]
+        futures = [pool.submit(act) for _ in range(count)]
+        return [future.result() for future in futures]
 
 
 def send_in_workers(send: Send, count: int, armed: str) -> list[HttpResponse | None]:
@@ -123,15 +125,16 @@ def send_in_workers(send: Send, count: int, armed: str) -> list[HttpResponse | N
     :param armed: the failpoints, as IDEMPOTENCY_FAILPOINTS has them.
     """
     _close_connections()
-    together = get_context("fork").Barrier(count)
+    barrier = get_context("fork").Barrier(count)
 
     def act() -> HttpResponse:
         failpoints.arm(armed)
-        together.wait()
+        barrier.wait()
         response = send()
         return HttpResponse(response.content, status=response.status_code, headers=dict(response.headers))
 
-    return [_wait(*worker) for worker in [_fork(act) for _ in range(count)]]
+    workers = [_fork(act) for _ in range(count)]
+    return [_wait(process, reader) for process, reader in workers]
 
 
 def _close_connections() -> None:
@@ -154,7 +157,7 @@ def _fork(act: Callable[[], HttpResponse]) -> tuple[int, Connection]:
         return process, reader
     try:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(_PATIENCE)
+        signal.alarm(_WORKER_TIMEOUT)
         writer.send(act())
     except BaseException:  # noqa: BLE001 - this process has no caller
         traceback.print_exc()
@@ -170,6 +173,7 @@ def _wait(process: int, reader: Connection) -> HttpResponse | None:
         except EOFError:
             response = None
     _, status = os.waitpid(process, 0)
-    if response is None and not (os.WIFSIGNALED(status) and os.WTERMSIG(status) == signal.SIGKILL):
+    was_killed = os.WIFSIGNALED(status) and os.WTERMSIG(status) == signal.SIGKILL
+    if response is None and not was_killed:
         raise RuntimeError(f"A worker ended without a response, with status {status}. Its output says why.")
     return response

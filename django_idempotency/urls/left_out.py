@@ -80,11 +80,11 @@ class KeyWatcher:
         if place not in self._left_out:
             self._left_out[place] = _find_left_out(view, self._omission, route)
         method = str(request.method)
-        found = self._left_out[place].get(method)
-        if found is None or not found.needs_protection:
+        left_out = self._left_out[place].get(method)
+        if left_out is None or not left_out.needs_protection:
             return
         actions = own_attribute(view, "actions") or {}
-        endpoint = endpoint_name(found.view, actions.get(method.lower()), method)
+        endpoint = endpoint_name(left_out.view, actions.get(method.lower()), method)
         warn_once(
             endpoint,
             "A request to %s has a key, but protect() has left the view out, so a retry runs again. %s %s",

@@ -65,14 +65,19 @@ def protect(
     :raises ImproperlyConfigured: an exclusion matches no URL, or ``strict`` finds a view.
     """
     is_include = isinstance(urls, tuple) and len(urls) == 3 and not isinstance(urls[0], Pattern)
-    patterns = getattr(urls[0], "urlpatterns", urls[0]) if is_include else urls
+    patterns = urls
+    app_name = namespace = None
+    if is_include:
+        urlconf, app_name, namespace = urls
+        patterns = getattr(urlconf, "urlpatterns", urlconf)
     if not isinstance(patterns, list | tuple) or not all(isinstance(each, Pattern) for each in patterns):
         raise TypeError(f"protect() takes include(...), or a list of URL patterns such as router.urls, not {urls!r}.")
     if isinstance(exclude, str) or not isinstance(exclude, Iterable):
         raise TypeError(f"exclude must be a list of views and names of URLs, not {exclude!r}.")
 
-    copier = _PatternCopier(ViewProtector(_build_shared_policy(policy, fields)), list(exclude))
-    copies = copier.copy_all(patterns, [urls[2]] if is_include and urls[2] else [])
+    protector = ViewProtector(_build_shared_policy(policy, fields))
+    copier = _PatternCopier(protector, list(exclude))
+    copies = copier.copy_all(patterns, namespaces=[namespace] if namespace else [])
     if copier.unmatched:
         raise ImproperlyConfigured(
             f"protect() finds no URL for {copier.unmatched[0]!r} in exclude. Pass a view, or the name of a URL, and "
@@ -80,8 +85,10 @@ def protect(
         )
     if strict:
         refuse_left_out(copies)
-    copies.append(ReverseOnly(list(patterns)))
-    return (copies, *urls[1:]) if is_include else copies
+    copies.append(ReverseOnly(list(patterns)))  # So reverse() still finds the URL of an original view.
+    if is_include:
+        return copies, app_name, namespace
+    return copies
 
 
 def _build_shared_policy(policy: IdempotencyPolicy | None, fields: dict[str, Any]) -> IdempotencyPolicy:
@@ -102,21 +109,25 @@ class _PatternCopier:
 
     def __init__(self, protector: ViewProtector, exclusions: list[Exclusion]) -> None:
         self._protector = protector
-        self._exclusions = self.unmatched = exclusions
+        self._exclusions = exclusions
+        self.unmatched = list(exclusions)
 
     def copy_all(self, patterns: Iterable[Pattern], namespaces: list[str]) -> list[Pattern]:
         return [self._copy(pattern, namespaces) for pattern in patterns]
 
     def _copy(self, pattern: Pattern, namespaces: list[str]) -> Pattern:
-        if isinstance(pattern, URLPattern) and (reason := self._find_exclusion(pattern, namespaces)):
-            return self._omit(pattern, reason, is_intended=True)
+        if isinstance(pattern, URLPattern):
+            reason = self._find_exclusion(pattern, namespaces)
+            if reason:
+                return self._omit(pattern, reason, is_intended=True)
         if omission_of(pattern):  # An inner protect() has decided.
             return pattern
         if not is_ordinary(pattern):
             return self._omit(pattern, "Its URL pattern has code of its own, which may check access.")
         if isinstance(pattern, URLResolver):
-            inner = [*namespaces, pattern.namespace] if pattern.namespace else namespaces
-            return with_patterns(pattern, self.copy_all(pattern.url_patterns, inner))
+            if pattern.namespace:
+                namespaces = [*namespaces, pattern.namespace]
+            return with_patterns(pattern, self.copy_all(pattern.url_patterns, namespaces))
         try:
             return with_view(pattern, self._protector.protect(pattern.callback))
         except TypeError as refusal:
@@ -126,13 +137,8 @@ class _PatternCopier:
         """Return why the URL is meant to have no protection, or None."""
         view = inspect_view(pattern.callback)
         views = [*getattr(view.cls, "__mro__", ()), *layers_of(pattern.callback)]
-        parts = [*namespaces, pattern.name or ""]
-        names = [":".join(parts[start:]) for start in range(len(parts))]
-        matched = [
-            each
-            for each in self._exclusions
-            if (any(fnmatchcase(name, each) for name in names) if isinstance(each, str) else each in views)
-        ]
+        names = _list_url_names(pattern, namespaces)
+        matched = [each for each in self._exclusions if _matches(each, names, views)]
         if matched:
             self.unmatched = [each for each in self.unmatched if each not in matched]
             return "It is named in exclude."
@@ -150,3 +156,15 @@ class _PatternCopier:
         if not is_intended:
             vars(marked)["resolve"] = KeyWatcher(pattern, omission)
         return marked
+
+
+def _list_url_names(pattern: URLPattern, namespaces: list[str]) -> list[str]:
+    """Return each way to name the URL, such as ``api:shop:pay``, ``shop:pay`` and ``pay``."""
+    parts = [*namespaces, pattern.name or ""]
+    return [":".join(parts[start:]) for start in range(len(parts))]
+
+
+def _matches(exclusion: Exclusion, url_names: list[str], views: list[Any]) -> bool:
+    if isinstance(exclusion, str):
+        return any(fnmatchcase(name, exclusion) for name in url_names)
+    return exclusion in views

@@ -60,23 +60,29 @@ class ViewProtector:
     def _protect(self, view: ViewInUse) -> Any:
         if any(map(is_ninja_operation, layers_of(view.callback))):
             raise TypeError("It is an operation of Django Ninja, which needs idempotent from django_idempotency.ninja.")
-        is_read_only = self.methods.isdisjoint(find_unsafe_methods(view)) or view.name.startswith(READ_ONLY)
-        if is_read_only or protections_of([view]) or IdempotencyMixin in getattr(view.cls, "__mro__", ()):
+        if self._is_read_only(view) or _has_own_protection(view):
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
             raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
         is_result_of_as_view = view.cls and not view_inside(strip_tracers(view.callback))
         if is_tracer(view.callback) and not is_result_of_as_view:  # rebuild_view() keeps the tracers of that one.
             return trace_like(view.callback, self.protect(view.callback.__wrapped__))
-        if (view.cls or has_unknown_decorator(view.callback)) and (inner := view_inside(view.callback)):
-            # Decorators such as login_required stay outside, so that they also run for a replay.
-            return with_view_inside(view.callback, self.protect(inner))
-        return self._protect_class(view) if view.cls else self._protect_function(view)
+        if view.cls or has_unknown_decorator(view.callback):
+            inner = view_inside(view.callback)
+            if inner:
+                # Decorators such as login_required stay outside, so that they also run for a replay.
+                return with_view_inside(view.callback, self.protect(inner))
+        if view.cls:
+            return self._protect_class(view)
+        return self._protect_function(view)
+
+    def _is_read_only(self, view: ViewInUse) -> bool:
+        return self.methods.isdisjoint(find_unsafe_methods(view)) or view.name.startswith(READ_ONLY)
 
     def _protect_function(self, view: ViewInUse) -> Any:
         if isinstance(view.callback, FunctionType) and has_unknown_decorator(view.callback):
             raise TypeError(_SKIPS_DECORATOR)
-        if not isinstance(view.callback, FunctionType) or "<" in view.name:
+        if not isinstance(view.callback, FunctionType) or "<" in view.name:  # <lambda> or <locals>
             raise TypeError("It has no name of its own for its keys, so it needs a policy with an endpoint.")
         if mentions(view.callback, "as_view"):
             raise TypeError("It calls another view, whose access checks a replay would skip.")
@@ -84,7 +90,8 @@ class ViewProtector:
 
     def _protect_class(self, view: ViewInUse) -> Any:
         cls = view.cls
-        if taker := find_argument_taker(cls, (*APIView.__mro__, ViewSetMixin)):
+        taker = find_argument_taker(cls, (*APIView.__mro__, ViewSetMixin))
+        if taker:
             raise TypeError(f"It has {taker} of its own, whose arguments would be lost.")
         if not _reaches_usual_dispatch(cls) or not any(find_handlers(view)):
             raise TypeError("Its dispatch() may answer without calling a handler such as post().")
@@ -106,9 +113,11 @@ class ViewProtector:
             return subclass
         # The handlers are protected, so that the access checks in dispatch() also run for a replay.
         names = [name for method, name, _ in find_handlers(view) if method in self.methods]
-        if any(has_unknown_decorator(each) for name in names for each in _find_called(view.cls, name)):
-            raise TypeError(_SKIPS_DECORATOR)
-        return _build_replacement(view.cls, **{name: self._protect_handler(view.cls, name) for name in names})
+        for name in names:
+            if any(has_unknown_decorator(each) for each in _find_called(view.cls, name)):
+                raise TypeError(_SKIPS_DECORATOR)
+        handlers = {name: self._protect_handler(view.cls, name) for name in names}
+        return _build_replacement(view.cls, **handlers)
 
     def _add_mixin(self, cls: type) -> type[APIView]:
         policy = getattr(cls, "idempotency_policy", self._policy)
@@ -123,20 +132,34 @@ class ViewProtector:
         validate_view(MethodType(handler, object.__new__(cls)), [name])
         # Only for its own method, because one handler may call another, as put() of a FormView calls post().
         decorate = method_decorator(idempotent_view(replace(self._policy, methods=[name])))
-        return decorate(markcoroutinefunction(handler) if iscoroutinefunction(getattr(cls, name)) else handler)
+        if iscoroutinefunction(getattr(cls, name)):
+            return decorate(markcoroutinefunction(handler))
+        return decorate(handler)
+
+
+def _has_own_protection(view: ViewInUse) -> bool:
+    if protections_of([view]):
+        return True
+    # With the mixin, a view may also have turned its protection off, or decide for each request.
+    return IdempotencyMixin in getattr(view.cls, "__mro__", ())
 
 
 def _reaches_usual_dispatch(cls: type) -> bool:
     # method_decorator on a class calls the inherited method directly, and not by super().
-    layers = [layer for base in reached_classes(cls) for layer in layers_of(vars(base).get("dispatch"))]
+    layers: list[Any] = []
+    for base in reached_classes(cls):
+        layers += layers_of(vars(base).get("dispatch"))
     return View.dispatch in layers or APIView.dispatch in layers
 
 
 def _find_called(cls: type, name: str) -> list[Any]:
     """Return a handler of a Django view, those that it overrides, and the other handlers that they name."""
     own = list(find_inherited(cls.__mro__, name))
-    others = [other for other in ("post", "put", "patch", "delete") if any(mentions(each, other) for each in own)]
-    return own + [each for other in others for each in find_inherited(cls.__mro__, other)]
+    called = list(own)
+    for other in ("post", "put", "patch", "delete"):
+        if any(mentions(handler, other) for handler in own):
+            called += find_inherited(cls.__mro__, other)
+    return called
 
 
 def _build_replacement(cls: type, *mixins: type, **attributes: Any) -> type[Any]:

@@ -6,6 +6,8 @@ import sys
 from datetime import datetime, timedelta, timezone
 
 import pytest
+from django.core.management import call_command
+from django.core.management.base import SystemCheckError
 from django.db import connection, transaction
 from django.db.migrations.recorder import MigrationRecorder
 from django.test import override_settings
@@ -19,6 +21,7 @@ from django_idempotency.keys import from_form
 from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
+from tests.support.inside_command import run_inside
 from tests.support.tables import each
 
 from .helpers import LEASED, RouteTo, add_database, by_header, ids, of_views, plain_view, text
@@ -87,12 +90,12 @@ class TestDatabases:
         assert ids(messages) == {"E030"}
         assert "hush" not in text(messages)
 
-    def test_migrations_that_have_not_run_are_an_error_only_for_the_check_of_a_deployment(self, db, monkeypatch):
+    def test_migrations_that_have_not_run_are_an_error_only_for_the_check_of_a_deployment(self, db):
         MigrationRecorder(connection).migration_qs.filter(app="django_idempotency").delete()
-        monkeypatch.setattr("sys.argv", ["manage.py", "check"])
         assert ids(of_database()) == {"W031"}
-        monkeypatch.setattr("sys.argv", ["manage.py", "check", "--deploy"])
-        assert [message.is_serious() for message in of_database()] == [True]
+        call_command("check", tags=["database"], databases=["default"])
+        with pytest.raises(SystemCheckError, match="W031"):
+            call_command("check", "--deploy", tags=["database"], databases=["default"])
 
     @each(
         ("broken", "lacking"),
@@ -118,16 +121,16 @@ class TestDatabases:
         assert ids(messages) == {"E032"}
         assert lacking in text(messages)
 
-    def test_a_table_that_is_missing_does_not_stop_the_migrations_that_make_it(self, cursor, monkeypatch):
-        monkeypatch.setattr(sys, "argv", ["manage.py", "migrate"])
+    def test_a_table_that_is_missing_does_not_stop_the_migrations_that_make_it(self, cursor):
         cursor.execute("DROP TABLE idempotency_key CASCADE")
-        assert of_database() == []
+        assert run_inside("migrate", of_database) == []
 
     @pytest.mark.wide
-    def test_a_project_may_run_its_tests_without_migrations(self, cursor, monkeypatch):
-        monkeypatch.setattr(sys, "argv", ["manage.py", "test"])
+    def test_a_project_may_run_its_tests_without_migrations(self, cursor):
         cursor.execute("DROP TABLE idempotency_key CASCADE")
-        assert [(each.id, each.is_serious()) for each in of_database()] == [("django_idempotency.E032", False)]
+        assert [(each.id, each.is_serious()) for each in run_inside("test", of_database)] == [
+            ("django_idempotency.E032", False)
+        ]
 
     def test_a_server_whose_project_has_migrate_in_its_name_reports_a_missing_table(self, cursor, monkeypatch):
         monkeypatch.setattr(sys, "argv", ["gunicorn", "migratemate.wsgi"])
@@ -172,11 +175,12 @@ class TestDatabases:
 
     @pytest.mark.full
     @pytest.mark.parametrize("command", ["migrate", "migrate_schemas", "migrate_with_timeouts", "safemigrate"])
-    def test_that_does_not_stop_migrate(self, cursor, role, monkeypatch, command):
+    def test_that_does_not_stop_migrate(self, cursor, role, command):
         """Many containers run it when they start, and most of their requests have no key."""
-        monkeypatch.setattr(sys, "argv", ["manage.py", command])
         role()
-        assert [(each.id, each.is_serious()) for each in of_database()] == [("django_idempotency.E035", False)]
+        assert [(each.id, each.is_serious()) for each in run_inside(command, of_database)] == [
+            ("django_idempotency.E035", False)
+        ]
 
     def test_the_rights_that_the_hint_names_are_enough(self, cursor, role):
         role(*OF_KEYS, *OF_COUNTS)

@@ -1,11 +1,11 @@
 """``status`` and ``check`` name an encryption key that was removed too early."""
 
-import sys
 from datetime import timedelta
 from uuid import uuid4
 
 import pytest
 from django.core.management import CommandError, call_command
+from django.core.management.base import SystemCheckError
 from django.utils.timezone import now
 
 from django_idempotency.checks import check_databases, encryption
@@ -91,5 +91,6 @@ def test_the_check_for_a_deployment_reads_the_records_outside_the_sample(deploy,
     deploy("x" * 32)
     monkeypatch.setattr(encryption, "_SAMPLE", 1)
     assert len(missing()) == 1
-    monkeypatch.setattr(sys, "argv", ["manage.py", "check", "--deploy"])
-    assert missing() == [OLD, NEW]
+    with pytest.raises(SystemCheckError) as raised:
+        call_command("check", "--deploy", tags=["database"], databases=["default"])
+    assert str(raised.value).count("W074") == 2

@@ -1,6 +1,5 @@
 """The warning about annotations that name a class which does not come back."""
 
-import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from django_idempotency import functions, register_type
 from django_idempotency.checks.ids import short_id
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Op, operation
+from tests.support.inside_command import run_inside
 from tests.support.values import own_types
 
 __all__ = ["own_types"]
@@ -101,5 +101,5 @@ def test_only_the_command_check_imports_the_tasks_of_an_app(tmp_path, monkeypatc
     monkeypatch.syspath_prepend(tmp_path)
     settings.INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency", "judges"]
     assert warned() == []
-    monkeypatch.setattr(sys, "argv", ["manage.py", "check"])
-    assert warned() == ["Verdict"]
+    assert run_inside("test", run_inside, "check", warned) == []
+    assert run_inside("check", warned) == ["Verdict"]

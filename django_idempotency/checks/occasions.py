@@ -1,0 +1,34 @@
+"""Why the checks are running. That decides what they look at, and which faults stop the command."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from ..internals.django.commands import find_running_commands
+
+
+class Occasion(Enum):
+    CHECK = auto()
+    DEPLOYMENT = auto()
+    MIGRATION = auto()
+    TESTS = auto()
+    OTHER = auto()
+
+
+def find_occasion() -> Occasion:
+    """Return the same for a command on the command line and under ``call_command()``."""
+    occasion = Occasion.OTHER
+    for command in find_running_commands():
+        if command.name == "check" and command.options.get("deploy"):
+            return Occasion.DEPLOYMENT
+        if "migrate" in command.name:  # Other packages replace it by commands such as migrate_schemas.
+            return Occasion.MIGRATION
+        if command.name == "test":
+            return Occasion.TESTS
+        if command.name == "check":
+            occasion = Occasion.CHECK  # Look further, because the command test calls it too.
+    return occasion
+
+
+def is_migrating() -> bool:
+    return find_occasion() is Occasion.MIGRATION

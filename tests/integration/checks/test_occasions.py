@@ -1,0 +1,43 @@
+"""The checks judge by the command that runs them, however it was started."""
+
+import pytest
+from django.core.management import call_command, execute_from_command_line
+from django.core.management.base import SystemCheckError
+
+from tests.support.inside_command import run_inside
+
+# The example project has operations, and nobody has swept the database of the tests: W050.
+pytestmark = [pytest.mark.wide, pytest.mark.django_db]
+
+CHECK = ("check", "--tag", "database", "--database", "default")
+
+
+@pytest.mark.django_db(transaction=True)  # The command line closes the connections.
+def test_call_command_judges_a_deployment_as_the_command_line_does(capsys):
+    with pytest.raises(SystemExit):
+        execute_from_command_line(["manage.py", *CHECK, "--deploy"])
+    with pytest.raises(SystemCheckError, match="W050") as raised:
+        call_command(*CHECK, "--deploy")
+    assert str(raised.value).strip() == capsys.readouterr().err.strip()
+
+
+@pytest.mark.parametrize("command", ["release", "test", "migrate_and_verify"])
+def test_the_check_of_a_deployment_is_strict_inside_another_command(command):
+    with pytest.raises(SystemCheckError, match="W050"):
+        run_inside(command, call_command, *CHECK, deploy=True)
+
+
+def test_a_plain_check_only_warns_whatever_the_arguments_of_the_process_are(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["release.py", "check", "--deploy"])
+    call_command(*CHECK)
+    assert "W050" in capsys.readouterr().err
+
+
+def test_the_check_that_the_test_runner_calls_expects_no_sweeper(capsys):
+    run_inside("test", call_command, *CHECK)
+    assert "W050" not in capsys.readouterr().err
+
+
+def test_migrate_under_call_command_expects_no_sweeper(capsys):
+    call_command("migrate", plan=True, skip_checks=False)
+    assert "W050" not in capsys.readouterr().err
