@@ -30,6 +30,7 @@ from django_idempotency.retention.partitions import create_partitions, list_part
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
 from django_idempotency.storage.inspection import Upkeep
+from tests.support.inside_command import run_inside
 from tests.support.keys import Keys, new_claim
 from tests.support.outside import held, lapse, takes_keys, takes_no_keys
 from tests.support.partitions import DAY, past, today
@@ -186,9 +187,8 @@ def test_no_sweep_is_known_of(db):
 
 
 @each("command", ["test", "migrate"])
-def test_nobody_sweeps_where_tests_or_migrations_are_to_run(db, monkeypatch, command):
-    monkeypatch.setattr(sys, "argv", ["manage.py", command])
-    assert check_databases(databases=["default"]) == []
+def test_nobody_sweeps_where_tests_or_migrations_are_to_run(db, command):
+    assert run_inside(command, check_databases, databases=["default"]) == []
 
 
 @pytest.mark.parametrize(("minutes", "said"), [(13, set()), (20, {"W050"})])
@@ -396,7 +396,7 @@ def test_a_connection_to_a_replica(swept):
     assert faults().keys() == {"E033"}
 
 
-def test_a_database_that_does_not_answer(lab, settings, monkeypatch):
+def test_a_database_that_does_not_answer(lab, settings):
     """The others are told of all the same."""
     here, gone = lab.session(), lab.session(HOST="127.0.0.1", PORT="1")
     settings.IDEMPOTENCY = {"DATABASES": (here, gone)}
@@ -420,15 +420,14 @@ def test_a_partition_that_is_locked_is_not_waited_for_for_long(lab, settings):
 
 
 @pytest.mark.full
-def test_a_lock_that_stops_only_writes_is_reported_too(lab, settings, monkeypatch):
+def test_a_lock_that_stops_only_writes_is_reported_too(lab, settings):
     here, other = lab.session(server={"lock_timeout": "0"}), lab.session()
     settings.IDEMPOTENCY = {"DATABASES": (here,)}
     lab.do("BEGIN", f"CREATE INDEX ON {list_partitions(connections[here])[1].name} (key)", alias=other)
     printed, failure = status()
     assert f"A table on '{here}' is locked" in printed
     assert failure.returncode == 3
-    monkeypatch.setattr("sys.argv", ["manage.py", "migrate"])
-    assert check_databases(databases=[here]) == [], "a deployment may go on"
+    assert run_inside("migrate", check_databases, databases=[here]) == [], "a deployment may go on"
 
 
 def test_where_the_database_of_the_counts_does_not_answer_the_others_are_sound(lab, settings):

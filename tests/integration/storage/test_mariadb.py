@@ -30,6 +30,7 @@ from django_idempotency.storage.errors import is_connection_failure, transient_c
 from django_idempotency.storage.transaction_state import require_same_transaction
 from tests.support.backends import on_mariadb
 from tests.support.crowds import Crowd
+from tests.support.inside_command import run_inside
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.lock_timeouts import count_lock_timeouts
 from tests.support.modes import TRANSACTIONAL
@@ -452,14 +453,13 @@ def test_a_project_may_store_uuids_as_text(backend, keys, monkeypatch):
         store_as(usual)
 
 
-def test_a_missing_table_does_not_stop_the_migrations_that_make_it(backend, settings, monkeypatch):
+def test_a_missing_table_does_not_stop_the_migrations_that_make_it(backend, settings):
     lab, alias = backend.laboratory, backend.session().alias
     settings.IDEMPOTENCY = {"DATABASES": (alias,)}
     lab.do("RENAME TABLE idempotency_key TO missing", alias=alias)
     try:
         assert [fault.id for fault in check_databases([alias])] == ["django_idempotency.E032"]
-        monkeypatch.setattr("sys.argv", ["manage.py", "migrate"])
-        assert check_databases([alias]) == []
+        assert run_inside("migrate", check_databases, [alias]) == []
     finally:
         lab.do("RENAME TABLE missing TO idempotency_key", alias=alias)
 
