@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,6 +12,7 @@ from django.db.migrations import Migration
 from django.db.models import Model
 
 from ..core.wording import number_of
+from ..internals.django.commands import find_running_commands
 from ..models import IdempotencyKey, StagedTask
 from ..storage.causes import unfinished_keys
 
@@ -26,7 +26,8 @@ def refuse_to_drop_unfinished(using: str, plan: Sequence[tuple[Migration, bool]]
     """
     if os.environ.get(_FORCE) == "1":
         return
-    if "--fake" in sys.argv:  # It drops nothing, but the signal does not tell of it.
+    commands = find_running_commands()
+    if commands and commands[0].options.get("fake"):  # It drops nothing, but the signal does not tell of it.
         return
 
     unapplied = set()

@@ -72,8 +72,7 @@ def test_a_partial_rollback_is_refused_only_for_what_it_would_drop(alias):
 
 
 @pytest.mark.wide
-def test_a_faked_rollback_is_not_refused(alias, monkeypatch):
-    monkeypatch.setattr("sys.argv", ["manage.py", "migrate", "django_idempotency", "zero", "--fake"])
+def test_a_faked_rollback_is_not_refused(alias):
     migrate(alias, "zero", "--fake")
     assert not list_applied(alias)
     migrate(alias, "--fake")  # Other tests use this schema too.
