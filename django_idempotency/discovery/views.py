@@ -1,4 +1,8 @@
-"""Find the views of a project, their handlers, and the transactions around them."""
+"""Find the views of a project, their handlers, and the transactions around them.
+
+A *handler* is a method such as ``post()`` or ``create()``. The *layers* of a view are the callable itself and all that
+it wraps. No view is called here: ``mentions()`` only looks for a name in its code.
+"""
 
 from __future__ import annotations
 

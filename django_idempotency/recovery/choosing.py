@@ -74,6 +74,7 @@ class SystemState:
         if self._failures:
             return 1 if self._answers_in_a_row >= _ANSWERS_AFTER_FAILURE else 0
         at_work = 1 + self.helpers_started
+        # At least one, because a helper may have ended. start_helper() refuses any beyond the concurrency.
         return max(1, min(at_work, concurrency - at_work))
 
 

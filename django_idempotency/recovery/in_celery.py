@@ -44,6 +44,7 @@ def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float) -> Coun
         return _help(task, alias, json.loads(header))
     sweeping.prepare(alias)
     is_in_worker = not (task.request.called_directly or task.request.is_eager or task.app.conf.task_always_eager)
+    # Tasks share no count of claims, so a sweep with a limit of its own gets no helpers.
     if is_in_worker and limit == sweeping.DEFAULT_LIMIT:
         return _sweep_with_helpers(task, alias, seconds)
     sweep = Sweep(alias, seconds)
@@ -106,6 +107,7 @@ def _help(task: Task, alias: str, header: dict[str, Any]) -> Counter[str]:
 def _find_concurrency(task: Task, alias: str) -> int:
     if chosen := _read_header(task, CONCURRENCY_HEADER):
         return int(chosen)
+    # In a pool of threads or greenlets, helpers would need operations that are thread-safe.
     shares_process = threading.current_thread() is not threading.main_thread()
     if shares_process or connections[alias].vendor == "sqlite":
         return 1

@@ -46,4 +46,5 @@ def _choose_waiting(paused: list[Record]) -> list[Record]:
 
 
 def _find_idle_time(record: Record) -> float:
+    """Return the seconds since the lease of the last attempt ended. From then on, ``lease_left`` is negative."""
     return -(record.lease_left or 0.0)

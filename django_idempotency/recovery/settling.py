@@ -1,5 +1,8 @@
 """Settle one claim that this process has taken over: release it, finish its operation, or hold it.
 
+To *hold* a claim is to keep it unfinished, with a reason. With ``sweep_after=None``, it waits for a person.
+``claim.sealed`` is the response once it is stored. ``claim.doubt`` is the error of a call that is still open.
+
 The ``resolver`` of an operation asks the other system, outside any transaction (``operations.resolving``).
 """
 

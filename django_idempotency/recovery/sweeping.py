@@ -1,5 +1,8 @@
 """Sweep stale claims: find out what became of each request whose worker is gone.
 
+A *claim* is the row of a key whose request has no stored response yet. It is *due* when a sweep may take it over, and
+*paused* while it waits for a later sweep. Its *system* is the service that it calls, such as a card processor.
+
 A sweep takes one claim at a time. ``choosing`` says which, and ``settling`` deals with it. While a system answers, the
 sweep starts *helpers* for it, as threads or as Celery tasks. A helper ends at the first claim that gets no answer. So
 the work on a system widens while it answers, and a system that hangs soon occupies only the sweep itself.
@@ -119,17 +122,17 @@ class Sweep:
         for system in backlog.find_paused_systems(self.alias):
             pauses.probe(self.alias, system)
         last_sent = time.monotonic()
-        turn_of_claims = _LOOK_EVERY
+        seconds_between_sends = _LOOK_EVERY
         for swept in self.settle_claims():
             yield swept
             now = time.monotonic()
             spent_on_claims = now - last_sent
-            if spent_on_claims >= turn_of_claims and not self.should_stop():
+            if spent_on_claims >= seconds_between_sends and not self.should_stop():
                 # The outbox may take as long as the claims have. If a broker hangs, they get that time back.
                 self._send_tasks(until=now + spent_on_claims)
                 last_sent = time.monotonic()
                 spent_on_tasks = last_sent - now
-                turn_of_claims = max(_LOOK_EVERY, spent_on_tasks)
+                seconds_between_sends = max(_LOOK_EVERY, spent_on_tasks)
 
     def send_last_tasks(self) -> None:
         """Use the rest of the time for the outbox."""
@@ -172,8 +175,8 @@ class Sweep:
         now = time.monotonic()
         if now >= self._deadline + START_NO_MORE_AFTER:
             return []
-        share = self.seconds / len(self._systems)
-        return [system for system in due if system.seconds_used < share / 2 and system.busy_until <= now]
+        fair_share = self.seconds / len(self._systems)
+        return [system for system in due if system.seconds_used < fair_share / 2 and system.busy_until <= now]
 
     def _settle_one(self, system: SystemState) -> SweptClaim | None:
         began = time.monotonic()

@@ -130,7 +130,7 @@ class _PatternCopier:
             return with_patterns(pattern, self.copy_all(pattern.url_patterns, namespaces))
         try:
             return with_view(pattern, self._protector.protect(pattern.callback))
-        except TypeError as refusal:
+        except TypeError as refusal:  # The protector's way to say why it cannot protect a view.
             return self._omit(pattern, str(refusal))
 
     def _find_exclusion(self, pattern: URLPattern, namespaces: list[str]) -> str | None:

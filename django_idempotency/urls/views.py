@@ -64,6 +64,7 @@ class ViewProtector:
             return view.callback
         if any(has_opted_out(view.callback, alias) for alias in connections):
             raise TypeError("It is under non_atomic_requests, and protection would put it into a transaction.")
+        # A tracer is the wrapper of a monitoring tool. view_inside() unwraps only Django's own decorators.
         is_result_of_as_view = view.cls and not view_inside(strip_tracers(view.callback))
         if is_tracer(view.callback) and not is_result_of_as_view:  # rebuild_view() keeps the tracers of that one.
             return trace_like(view.callback, self.protect(view.callback.__wrapped__))
@@ -90,9 +91,9 @@ class ViewProtector:
 
     def _protect_class(self, view: ViewInUse) -> Any:
         cls = view.cls
-        taker = find_argument_taker(cls, (*APIView.__mro__, ViewSetMixin))
-        if taker:
-            raise TypeError(f"It has {taker} of its own, whose arguments would be lost.")
+        custom_hook = find_argument_taker(cls, (*APIView.__mro__, ViewSetMixin))
+        if custom_hook:
+            raise TypeError(f"It has {custom_hook} of its own, whose arguments would be lost.")
         if not _reaches_usual_dispatch(cls) or not any(find_handlers(view)):
             raise TypeError("Its dispatch() may answer without calling a handler such as post().")
         if view.view is not view.callback or is_decorated(view.callback, cls):

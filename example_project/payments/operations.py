@@ -23,7 +23,10 @@ from .serializers import CardPaymentSerializer
 
 
 def look_up(record: Record) -> Happened | DidNotHappen | Unknown:
-    """Ask the processor whether it has charged the card. This is called when the outcome of "authorise" is unknown."""
+    """Ask the processor whether it has charged the card, when the outcome of "authorise" is unknown.
+
+    After ``DidNotHappen``, the call is sent again, unless the processor may soon forget its key.
+    """
     charges = processor.look_up(key=record.progress.open_call.key)
     if not charges:
         # The processor forgets a key after a day, but keeps the reference, which is the id of our payment.
@@ -102,6 +105,7 @@ def authorise(payment_id: str, card: str, timeout: float, key: str) -> dict[str,
             timeout=timeout,
         )
     except processor.Declined as declined:
+        # The library's Declined tells op.call() to store this as the final answer.
         raise Declined(declined.result) from declined
 
 

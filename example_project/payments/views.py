@@ -169,6 +169,7 @@ class CardPaymentViewSet(
         account = _get_account_or_404(request, data["account"])
         if data["currency"] != account.currency:
             raise ValidationError({"currency": f"The account is kept in {account.currency}."})
+        # @operation supplies the argument op. The mixin adds the answer's Location header to the response.
         answer = card_payment(
             account=str(account.pk),
             amount=data["amount"],
