@@ -255,7 +255,7 @@ def _has_lasted(record: Record, reason: Reason, sweeps: int) -> bool:
     if reason.cause is Cause.CODE_CHANGED:
         least_sweeps, least_age = _SWEEPS_IN_AN_HOUR, _HOUR
     else:
-        least_sweeps, least_age = _SWEEPS_IN_A_DAY, 22 * _HOUR
+        least_sweeps, least_age = _SWEEPS_IN_A_DAY, 22 * _HOUR  # a little less than their full pauses take
     if waits_for_answer(record) and record.age < least_age:
         return False  # Its pauses may have ended early.
     return sweeps >= least_sweeps

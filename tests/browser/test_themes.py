@@ -8,6 +8,7 @@ import pytest
 from django.conf import settings
 from django.contrib.admin.models import LogEntry
 from django.db import connection
+from selenium.common.exceptions import ElementClickInterceptedException
 
 from django_idempotency.core.causes import Cause
 from tests.integration.admin.test_actions import staff
@@ -49,13 +50,28 @@ def find_shown(browser, selector):
     return browser.one(selector)
 
 
+def click_when_reachable(browser, selector):
+    """A theme may scroll or slide the element into place. Until then, the driver refuses the click."""
+
+    def try_to_click():
+        try:
+            find_shown(browser, selector).click()
+        except ElementClickInterceptedException:
+            return False
+        return True
+
+    eventually(try_to_click, f"a click on {selector}")
+
+
 def choose(browser, select, value):
     """Choose an option. Jazzmin puts a widget of its own behind each select."""
     widgets = browser.all(f"{select} + .ts-wrapper")
     if widgets:
+        # During a smooth scroll, a click can hit the neighbour of an option.
+        browser.ask("for (const each of document.querySelectorAll('*')) each.style.scrollBehavior = 'auto'")
         widgets[0].click()
         eventually(lambda: browser.all(f".option[data-value={value}]"), "the options")
-        find_shown(browser, f".option[data-value={value}]").click()
+        click_when_reachable(browser, f".option[data-value={value}]")
     else:
         browser.one(f"{select} [value={value}]").click()
 

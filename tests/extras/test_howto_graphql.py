@@ -88,6 +88,6 @@ def test_a_mutation_that_fails_writes_nothing_and_leaves_its_key_free(order):
     assert order()["data"]["placeOrder"]
 
 
-def test_the_refusal_of_a_graphql_view_names_the_guide(view):
-    with pytest.raises(TypeError, match=r"docs/how-to/graphql\.md"):
+def test_the_refusal_of_a_graphql_view_names_the_way_out(view):
+    with pytest.raises(TypeError, match="protect the functions that it calls by once"):
         idempotent_view(view)

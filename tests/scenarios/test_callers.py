@@ -24,7 +24,7 @@ from django.urls import (
 )
 from django.urls.converters import IntConverter, StringConverter
 
-from django_idempotency import FingerprintRules, scopes
+from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view, requests
 from django_idempotency.scopes import GENERIC, by_credential
 from tests.support.multipart import multipart
@@ -335,7 +335,6 @@ def test_a_request_warns_if_the_api_keys_of_its_user_share_a_scope(site, caplog,
     members = {"authentication_classes": [authentication]} if way is viewset else {}
     view = way(Handling(answers()), {}, **members)
     site.add(with_api_key)
-    scopes._warn_if_shared.cache_clear()
     assert site.send().status_code == 201
     assert "by_credential" in caplog.text
 
