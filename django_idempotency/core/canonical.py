@@ -49,7 +49,8 @@ def canonicalize(raw: bytes) -> bytes:
 
     :raises ValueError: as those two do.
     """
-    if _ESCAPED_COLON.search(raw):  # It would spoil the count in _has_valid_names().
+    has_escapes = b"\\" in raw  # Most texts have none, and one byte is quick to find.
+    if has_escapes and _ESCAPED_COLON.search(raw):  # It would spoil the count in _has_valid_names().
         return canonical_json(parse_exactly(raw))
     text = None
     if len(raw) >= _SMALLEST_FOR_MSGSPEC:

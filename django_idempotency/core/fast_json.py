@@ -60,6 +60,8 @@ def is_available() -> bool:
 
 def _has_much_to_escape(raw: bytes) -> bool:
     """Return whether more than a quarter of the bytes stand for characters beyond ASCII."""
+    if raw.isascii() and b"\\" not in raw:  # Both are much faster than counting.
+        return False
     in_utf8 = len(raw) - len(raw.decode("ascii", "ignore"))
     in_escapes = raw.count(rb"\u") * len(rb"\u0000")
     return in_utf8 + in_escapes > len(raw) / 4
