@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import random
 from collections import Counter
-from unittest.mock import patch
+from unittest.mock import ANY, call, patch
 
 import pytest
 from hypothesis import given, strategies as st
@@ -131,4 +131,6 @@ def test_a_megabyte_of_nonsense_is_refused_after_two_readings_at_most(text):
     reading = patch.object(json.JSONDecoder, "decode", autospec=True, side_effect=json.JSONDecoder.decode)
     with reading as decode, pytest.raises(ValueError, match=r"."):
         canonical(text)
-    assert decode.call_count <= 2
+    # Other texts are read too: the first large one of a process has msgspec checked against a probe.
+    readings = decode.call_args_list.count(call(ANY, text))
+    assert readings in (1, 2)
