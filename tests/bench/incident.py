@@ -31,6 +31,12 @@ def fill(number):
     return key
 
 
+def postpone_all():
+    with connection.cursor() as cursor:
+        cursor.execute("UPDATE idempotency_key_in_flight SET sweep_after = now() + interval '1 hour'")
+        cursor.execute("VACUUM ANALYZE idempotency_key_in_flight")
+
+
 def run_status():
     out = StringIO()
     with suppress(CommandError):
@@ -46,14 +52,22 @@ def scrape():
     return b'system="bank"' in generate_latest(registry())
 
 
-def list_pages(key):
+def log_in():
     from django.contrib.auth.models import User
     from django.test import Client
 
     client = Client(SERVER_NAME="127.0.0.1")
     client.force_login(User.objects.create_superuser("root"))
     client.get("/admin/")  # This loads what all pages need.
+    return client
 
+
+def ask_to_resume_all(client, key):
+    selection = {"action": "resume_selected", "index": 0, "select_across": 1, "_selected_action": key.id}
+    return b'name="reason"' in client.post(LIST, selection).content
+
+
+def list_pages(client, key):
     def get(path):
         return client.get(LIST + path, follow=True).status_code == 200
 
@@ -65,6 +79,7 @@ def list_pages(key):
         "list, by state": "?state=held",
         "list, by cause": "?operation=incident.pay&system=bank&cause=no_answer",
         "one key": f"{key.id}/change/",
+        "the form to release one key": f"{key.id}/release/",
         "search for a client's key": f"find/?key={uuid4()}",
         "search for a derived key": f"find/?key={key.steps[-1]['key']}",
     }
@@ -87,12 +102,18 @@ def measure_processor(act):
     return seconds
 
 
+def measure_row(name, act, rounds):
+    seconds = median(measure(act) for _ in range(rounds))
+    return name, f"{seconds:.2f}", f"{measure_processor(act):.2f}"
+
+
 def report(options):
     key = fill(options.keys)
-    rows = []
-    for name, act in {"`status`": run_status, "a scrape": scrape, **list_pages(key)}.items():
-        seconds = median(measure(act) for _ in range(options.rounds))
-        rows.append((name, f"{seconds:.2f}", f"{measure_processor(act):.2f}"))
+    client = log_in()
+    acts = {"`status`": run_status, "a scrape": scrape, **list_pages(client, key)}
+    rows = [measure_row(name, act, options.rounds) for name, act in acts.items()]
+    postpone_all()  # Keys that are due cannot be resumed.
+    rows.append(measure_row("the form to resume all keys", partial(ask_to_resume_all, client, key), options.rounds))
     yield from table((f"beside {options.keys:,} unfinished keys", "s", "processor time, s"), rows)
 
 
