@@ -131,7 +131,9 @@ def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
         text=True,
         timeout=PATIENT,
     )
-    assert re.search(r"^  held +1\n  stale +0\n  needs review +1$", status.stdout, re.MULTILINE), status
+    assert re.search(r"^  held +1$", status.stdout, re.MULTILINE), status
+    # The held payment becomes stale after a few seconds, which a slow machine needs to start the command.
+    assert re.search(r"^  stale +(0|1, including 1 held)$", status.stdout, re.MULTILINE), status
     assert re.search(r"^  needs review +1$", status.stdout, re.MULTILINE), status
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=PATIENT)
