@@ -85,7 +85,8 @@ def browser(opened: Browser) -> Browser:
 
 
 def fill() -> None:
-    claim(endpoint=PAY, age=timedelta(seconds=4))
+    # Its lease must outlast all tests of a module.
+    claim(endpoint=PAY, age=timedelta(seconds=4), lease_expires_at=timezone.now() + timedelta(hours=1))
     stale(endpoint=PAY, age=timedelta(minutes=31))
     held(endpoint=REFUND, age=timedelta(hours=3))
     held(endpoint=REFUND, age=timedelta(hours=5), sweep_after=NEVER)

@@ -147,8 +147,7 @@ def test_somebody_goes_back_and_does_not_wait_for_the_page(browser, script):
     browser.open(f"/thank/?{script}")
     fill_in(browser)
     browser.follow(browser.one("button"))
-    browser.ask("window.isLeft = true; history.back()")
-    browser.arrive()
+    browser.go_back_by_script()
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 
@@ -281,8 +280,7 @@ def test_a_page_that_is_fetched_anew_gets_its_key_back(browser, script):
     browser.open(f"/thank/?hurried&{script}")
     fill_in(browser)
     browser.follow(browser.one("button"))
-    browser.ask("window.isLeft = true; history.back()")
-    browser.arrive()
+    browser.go_back_by_script()
     assert (browser.driver.title, Group.objects.count()) == ("Thank you", 1)
 
 

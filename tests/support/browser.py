@@ -109,6 +109,13 @@ class Browser:
             link.click()
         self.arrive()
 
+    def go_back_by_script(self) -> None:
+        """Go back to a page that leaves again by itself, and return when the next one has come."""
+        self.ask("window.isLeft = window.goesBack = true")
+        # The driver runs a script again if its page is gone before it has returned.
+        self.ask("if (window.goesBack) { window.goesBack = false; history.back(); }")
+        self.arrive()
+
     def arrive(self) -> None:
         """Return when another page has come than the one whose window was marked as left."""
         eventually(self._is_at_another, "another page")
