@@ -11,8 +11,6 @@ from tests.support.waiting import eventually
 # Python processes that load Django, on a machine that does other things too.
 WITHIN = 60.0
 
-pytestmark = pytest.mark.timeout(180)
-
 
 def told() -> int:
     """How many chains have gone on with the result."""

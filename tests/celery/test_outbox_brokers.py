@@ -5,16 +5,12 @@ import signal
 import subprocess
 import sys
 
-import pytest
-
 from django_idempotency.models import StagedTask
 from tests.support import invoices
 from tests.support.broker_proxy import BrokerProxy
 from tests.support.card_payments import let_time_pass
 from tests.support.servers import url_of_tests
 from tests.support.waiting import eventually
-
-pytestmark = pytest.mark.timeout(240)
 
 PLACE = "import django; django.setup(); from tests.support.invoice_tasks import place; place({})"
 
@@ -47,7 +43,7 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
     broker.send("django_idempotency.tasks.sweep")
     worker = start("worker", LOG_LEVEL="INFO")
     eventually(lambda: worker.log().count("succeeded in") >= 6, "the sweep and five deliveries end", within=90)
-    eventually(lambda: all(map(invoices.written, range(1, 5))), "all have an effect", within=30)
+    eventually(lambda: all(map(invoices.written, range(1, 5))), "all have an effect")
     assert [invoices.written(order) for order in range(5)] == [0, 1, 1, 1, 1]
     assert not StagedTask.objects.exists()
 

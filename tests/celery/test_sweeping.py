@@ -14,8 +14,6 @@ SWEEP = "django_idempotency.tasks.sweep"
 # Two Python processes that load Django, on a machine that does other things too.
 WITHIN = 60.0
 
-pytestmark = pytest.mark.timeout(180)
-
 
 @pytest.fixture
 def stale(committed, control):

@@ -75,7 +75,7 @@ def proxy(request, committed, upstreams, arrivals, tmp_path):
 
     with subprocess.Popen([program, *options, tmp_path / "conf"]) as process:
         try:
-            eventually(listens, "the proxy listens", within=60)
+            eventually(listens, "the proxy listens")
             yield port
         finally:
             process.kill()

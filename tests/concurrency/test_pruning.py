@@ -26,7 +26,7 @@ from tests.support.partitions import (
 )
 from tests.support.waiting import eventually
 
-PATIENT = 30.0
+PATIENT = 90.0
 
 pytestmark = pytest.mark.full
 

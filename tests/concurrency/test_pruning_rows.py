@@ -114,7 +114,7 @@ def assert_nothing_else_is_there(keys, *claims):
 def test_each_expired_row_goes_once_and_what_is_claimed_meanwhile_stays(keys, pruner, told, expired, kept):
     claimant = Claimant(keys)
     processes = [pruner(), pruner()]
-    eventually(lambda: not keys.count(expired[0]), "a first batch is gone", within=60)
+    eventually(lambda: not keys.count(expired[0]), "a first batch is gone")
     # Those that are removed last, so that many of them are still there.
     for claim in expired[:: -EXPIRED // 100]:
         claimant.claim(claim)

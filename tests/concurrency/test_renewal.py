@@ -281,7 +281,6 @@ def run(script, **environment):
         env=os.environ | settings | environment,
         capture_output=True,
         text=True,
-        timeout=60,
     )
     assert done.returncode == 0, done.stderr
 

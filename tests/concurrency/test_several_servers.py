@@ -59,7 +59,7 @@ class Server:
             self._process.args, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
             **_as_server_user(self._home),
         )  # fmt: skip
-        eventually(self._answers, "it answers", within=60)
+        eventually(self._answers, "it answers")
 
     def _answers(self) -> bool:
         try:
@@ -128,7 +128,7 @@ def test_only_requests_of_the_stopped_server_wait_and_none_has_two_effects(eu, c
 
     def until_made(alias, more):
         already = len(made[alias])
-        eventually(lambda: len(made[alias]) >= already + more, f"{more} more on {alias}", within=60)
+        eventually(lambda: len(made[alias]) >= already + more, f"{more} more on {alias}")
 
     clients = {alias: [crowd.start(keep_founding, alias, f"{alias}-{n}") for n in range(3)] for alias in made}
     try:

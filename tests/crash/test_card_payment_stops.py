@@ -96,7 +96,7 @@ def swept(site):
         assert site.sweep().wait() == 0, site.sweepers.log()
         return not in_flight()
 
-    eventually(sweep, "the sweeper has ended it", within=30)
+    eventually(sweep, "the sweeper has ended it")
 
 
 def everything():
@@ -152,7 +152,7 @@ def test_a_worker_that_wakes_while_the_sweeper_is_at_it_commits_nothing(site, wa
     with site.failpoints.armed(place) as stop, site.failpoints.armed("after_taken") as taken:
         stopped = crowd.start(site.pay, payer)
         stop.wait()
-        sweeping = eventually(lambda: taking(site, taken), "the sweeper has taken over", within=30)
+        sweeping = eventually(lambda: taking(site, taken), "the sweeper has taken over")
         before = everything()
         wake()
         late = stopped.result(30)

@@ -311,7 +311,7 @@ def left_to_a_sweeper(api, control, upkeep):
     while control.pending():
         assert not intent.ask(api)
     sealed = IdempotencyKey.objects.filter(key=intent.request.key, state="sealed")
-    eventually(lambda: upkeep.call("sweep") or sealed.exists(), "a sweeper finds out", within=60)
+    eventually(lambda: upkeep.call("sweep") or sealed.exists(), "a sweeper finds out")
     return intent
 
 

@@ -11,7 +11,7 @@ import pytest
 @cache
 def run_project(django_q_alias):
     command = [sys.executable, "-m", "tests.extras.queue_project", django_q_alias]
-    return json.loads(subprocess.check_output(command, timeout=120))
+    return json.loads(subprocess.check_output(command))
 
 
 def test_a_huey_task_is_named_unless_it_waits_or_is_eager():

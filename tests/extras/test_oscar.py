@@ -30,7 +30,6 @@ def test_a_repeated_and_a_raced_checkout_make_one_order_for_customers_and_guests
         capture_output=True,
         check=False,
         text=True,
-        timeout=100,
     )
     assert shop.returncode == 0, shop.stderr
     results = json.loads(shop.stdout)

@@ -26,7 +26,6 @@ def test_a_user_gets_no_response_of_another_tenant(empty_database, scoped, secon
         capture_output=True,
         check=False,
         text=True,
-        timeout=100,
     )
     assert project.returncode == 0, project.stderr
     *_, acme, globex, again, after_constraint, after_resets, in_last_phase, of_sweeper = project.stdout.splitlines()

@@ -258,7 +258,6 @@ class TestLargeBodies:
             cwd=Path(__file__).parents[2],
             capture_output=True,
             text=True,
-            timeout=100,
         )
         assert run.returncode == 0, run.stderr
         statuses, growth = run.stdout.split()

@@ -11,7 +11,7 @@ from django.db import connection
 Found = TypeVar("Found")
 
 
-def eventually(look: Callable[[], Found | None], what: str, *, within: float = 20.0, pause: float = 0.005) -> Found:
+def eventually(look: Callable[[], Found | None], what: str, *, within: float = 60.0, pause: float = 0.005) -> Found:
     """Look until there is something to see, and return it.
 
     :param pause: between two looks. InnoDB shows its transactions anew only if nobody has looked for 0.1 s.

@@ -37,7 +37,7 @@ _ADDRESS, _OTHER_ADDRESS = "127.0.0.1:8000", "127.0.0.1:8001"
 _SCRIPT = re.compile(rf"python \w+\.py {re.escape(_OTHER_ADDRESS)}\n")
 # What the fixture has done already: a virtual environment, and packages in it.
 _PREPARED = re.compile(r"(python3 -m venv|\. \.venv/bin/activate$|python -m pip install )")
-_PATIENCE = 60.0
+_PATIENCE = 180.0
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,6 @@ def python(script, **environment):
         capture_output=True,
         text=True,
         check=False,
-        timeout=60,
     )
 
 

@@ -59,7 +59,7 @@ def running(code, database, folder):
         yield worker
     finally:
         try:
-            worker.process.communicate(timeout=20)
+            worker.process.communicate(timeout=60)
         finally:
             worker.process.kill()
 

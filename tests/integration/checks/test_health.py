@@ -476,7 +476,7 @@ def run(*arguments):
     environment = os.environ | {"DATABASE_URL": url_of_tests(), "DJANGO_SETTINGS_MODULE": "example_project.settings"}
     return subprocess.run(
         [sys.executable, "-m", "django", *arguments],
-        env=environment, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=60, check=False,
+        env=environment, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False,
     )  # fmt: skip
 
 

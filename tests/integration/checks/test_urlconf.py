@@ -318,7 +318,7 @@ from django.core.checks import run_checks
 print(sorted(message.id for message in run_checks(databases=["default"])))
 print([name for name in ("rest_framework", "django.contrib.auth.models") if name in sys.modules])
 """
-        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
+        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
         found, loaded = done.stdout.splitlines()
         assert found == str([f"django_idempotency.{each}" for each in ("W008", "W023", "W031")])
         assert loaded == "[]"

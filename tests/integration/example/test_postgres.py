@@ -56,7 +56,7 @@ def test_it_ends_with_its_owner_even_by_sigkill():
         url = owner.stdout.readline().strip()
         folder = folder_of(url)
         owner.send_signal(signal.SIGKILL)
-    eventually(lambda: not folder.exists(), "it ends and leaves nothing", within=60)
+    eventually(lambda: not folder.exists(), "it ends and leaves nothing")
 
 
 def test_a_version_that_nobody_has_is_refused_with_a_way_out():

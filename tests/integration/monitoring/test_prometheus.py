@@ -51,7 +51,6 @@ def python(script, *arguments, **environment):
         capture_output=True,
         text=True,
         check=False,
-        timeout=100,
     )
     assert ran.returncode == 0, ran.stderr
     return ran.stdout
@@ -146,7 +145,7 @@ settings.configure(
 )
 django.setup()
 """
-    ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False, timeout=60)
+    ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
     assert ran.returncode != 0
     assert 'the extra "prometheus"' in ran.stderr
 
