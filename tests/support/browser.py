@@ -41,6 +41,7 @@ class Browser:
     def __init__(self, driver: Chrome, server: str) -> None:
         self.driver = driver
         self.server = server
+        driver.set_script_timeout(120)  # On a busy machine, axe needs more than the default of 30 seconds.
         self.resize(1280, 900)
 
     def resize(self, width: int, height: int) -> None:
