@@ -11,6 +11,7 @@ RELEASES = {
     "0.1.0": "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
     "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
     "0.3.0": "6568860e77193f0d6f6d1dc08038a52d6f726518",
+    "0.4.0": "c190d5583d631756bead94a7472c3748d0dae978",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -20,6 +21,7 @@ FORMATS = {
     2: RELEASES["0.1.0"],
     3: RELEASES["0.2.0"],
     4: RELEASES["0.3.0"],
+    5: RELEASES["0.4.0"],
 }
 
 

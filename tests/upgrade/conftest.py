@@ -73,7 +73,12 @@ def from_format_4(release, folder):
     yield from _deploy_beside(release(4), folder, [*cases.FUNCTIONS, "typed"])
 
 
-@pytest.fixture(params=["from_format_2", "from_format_3", "from_format_4"])
+@pytest.fixture(scope="module")
+def from_format_5(release, folder):
+    yield from _deploy_beside(release(5), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(params=["from_format_2", "from_format_3", "from_format_4", "from_format_5"])
 def rolling(request):
     return request.getfixturevalue(request.param)
 

@@ -289,7 +289,7 @@ def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("number", [3, 4])
+@pytest.mark.parametrize("number", [3, 4, 5])
 def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, folder, monkeypatch, number):
     monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     case = cases.request("secret", "/drf/phased/")
@@ -337,8 +337,8 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     assert "returned" in rolling.new.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4"], indirect=True)
-def test_format_4_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
+@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5"], indirect=True)
+def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
     first, second, key = pair
     call = {"function": "busy_bank", "intent": key}
     assert first.ask("call", **call) == {"refused": "outcome-unknown"}
@@ -346,8 +346,8 @@ def test_format_4_and_new_workers_finish_each_others_calls_that_were_not_execute
     assert "returned" in second.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4"], indirect=True)
-def test_format_4_and_new_sweepers_send_each_others_staged_tasks(pair):
+@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5"], indirect=True)
+def test_old_and_new_sweepers_send_each_others_staged_tasks(pair):
     first, second, _ = pair
     first.ask("stage_task", text="first")
     assert second.ask("send_tasks") == {"sent": ["[['first'], {'amount': Decimal('0.30')}]"], "kept": 0}

@@ -37,9 +37,10 @@ def test_the_values_keys_and_fingerprints_of_format_3_still_hold(run):
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
 
 
-def test_the_values_keys_and_fingerprints_of_format_4_still_hold(run):
-    old = run("old", writer="old", old_format=4)
-    new = run("new", writer="old", old_format=4)
+@pytest.mark.parametrize("number", [4, 5])
+def test_the_values_keys_and_fingerprints_since_format_4_still_hold(run, number):
+    old = run("old", writer="old", old_format=number)
+    new = run("new", writer="old", old_format=number)
     assert old["results"]["keys"] == "{17: 2}"
     assert new["results"] == new["steps"] == old["results"]
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
