@@ -57,6 +57,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "lease of a resumed key": (
         Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
     ),
+    "reserved tag": (Edit("drf/actions.py", "self._reserve(version, alias)", "pass"),),
     "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_tag", "needs_check=False"),),
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
@@ -154,6 +155,7 @@ EXPECTED_IN = {
     "owner of a resumed key": "tests/integration/management/test_resume.py",
     "lease of a resumed key": "tests/integration/management/test_resume.py",
     **{name: "tests/integration/storage/test_conditional_take.py" for name in PROTECTIONS if name.endswith(" take")},
+    "reserved tag": "tests/integration/drf/test_precondition_actions.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "check in a proxy": "tests/internals/test_python.py",
     "unique insert": "tests/concurrency/test_duplicates.py",

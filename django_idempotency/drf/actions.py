@@ -1,32 +1,32 @@
 """Run an extra action of a view with ``PreconditionMixin``.
 
-The action gets no transaction from us: it may commit by itself, or keep what it wrote before an error status.
+The action gets no transaction from us: it may commit by itself, or keep what it wrote before an error status. Without
+a transaction the row cannot stay locked, so a slot reserves its version until the action ends. Incrementing it at the
+check instead would break an action that compares the version by itself.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextvars import ContextVar
+from contextlib import ExitStack
 from functools import cache, partial
 from typing import Any
 
 from django.db import connections, router, transaction
 from django.db.models import Field, Manager, Model, QuerySet
-from django.db.models.signals import pre_save
 from rest_framework.response import Response
 from rest_framework.viewsets import ViewSetMixin
 
 from ..claims.claim import find_current_claim
-from ..claims.phased import PhasedClaim
+from ..claims.phased import PhasedClaim, with_first_record
+from ..claims.slots import take_slot
 from ..core.policy import UNSAFE_METHODS
 from ..core.scope import endpoint_name, endpoint_of
 from ..notices import warn_once
-from .etags import PreconditionFailed
+from .etags import PreconditionFailed, is_tag_of_other_model, read_versions
 from .objects import read_from, replace_method
 from .saves import increment_on_save, prepare_field
 from .versions import LockedVersion, find_version_field, reload_if_stale
-
-_running: ContextVar[RunningAction | None] = ContextVar("django_idempotency_action", default=None)
 
 
 class RunningAction:
@@ -41,22 +41,20 @@ class RunningAction:
         """Those of the objects that the action has loaded."""
         self.checked: LockedVersion | None = None
         """The version that has met the precondition of the request."""
-        self.needs_second_check = False
-        """Whether the lock has ended with the check, and the action has not saved the row yet."""
+        self._until_end = ExitStack()
 
     def run(self, handle: Callable[[], Response]) -> Response:
         claim = find_current_claim()
         if isinstance(claim, PhasedClaim) and claim.progress:
             self.needs_check = False  # The first attempt has passed, and its phases may have raised the version.
-        outer = _running.set(self)
-        try:
+        with self._until_end:
+            outer = with_first_record.set(self._spend_tag)
+            self._until_end.callback(with_first_record.reset, outer)
             with increment_on_save(self.version_fields):
                 response = handle()
-        finally:
-            _running.reset(outer)
-        has_succeeded = response.status_code < 400
-        if self.checked and has_succeeded:
-            self.checked.finish_action()
+            has_succeeded = response.status_code < 400
+            if has_succeeded:
+                self._spend_tag()
         if self.needs_check and has_succeeded and getattr(self._view, "detail", False):
             self._warn_of_unchecked_tag()
         return response
@@ -73,36 +71,38 @@ class RunningAction:
             return instance
         model = instance.__class__  # not type(): request.user is a lazy object
         alias = router.db_for_write(model, instance=instance)
-        if self.needs_check:
-            self._check(instance, field, alias)
-        else:
-            reload_if_stale(instance, field, alias)
+        # The GET of this URL may show another object, such as the address of an order.
+        is_for_another = "GET" in view.allowed_methods and is_tag_of_other_model(view.request, field)
+        if self.needs_check and not is_for_another:
+            self._check(instance, alias)
+        reload_if_stale(instance, field, alias)
         prepare_field(field, model)
         self.version_fields.add(field)
         return instance
 
-    def _check(self, instance: Model, field: Field[Any, Any], alias: str) -> None:
+    def _check(self, instance: Model, alias: str) -> None:
         with transaction.atomic(using=alias):
-            self.checked = self._lock_and_check(instance, alias)
-            reload_if_stale(instance, field, alias)
-        if alias not in self._aliases_in_transaction and self._view.request.headers["If-Match"].strip() != "*":
-            self.needs_second_check = True
-            pre_save.connect(_check_before_save, sender=instance.__class__)
+            version = self._lock_and_check(instance, alias)
+        if alias not in self._aliases_in_transaction and read_versions(self._view.request, "If-Match") != {"*"}:
+            self._reserve(version, alias)
+        self.checked = version
 
-    def check_again(self, instance: Model) -> None:
-        """:raises PreconditionFailed: somebody has changed the row between the check and its first ``save()``."""
-        checked = self.checked
-        if not self.needs_second_check or checked is None or not checked.is_same_row(instance):
-            return
-        self.needs_second_check = False
-        claim = find_current_claim()
-        if isinstance(claim, PhasedClaim) and claim.progress:
-            return  # An operation that has begun may have charged a card, and must finish.
-        if not checked.increment_if_unchanged():
+    def _reserve(self, version: LockedVersion, alias: str) -> None:
+        """:raises PreconditionFailed: another request with the same tag was faster."""
+        slot = take_slot(*version.name_slot())
+        if slot is not None:
+            self._until_end.enter_context(slot.kept())
+        if connections[alias].in_atomic_block:
+            return  # The action has a transaction of its own, so the row has been locked since the check.
+        if slot is None or version.has_changed():
             raise PreconditionFailed
 
+    def _spend_tag(self) -> None:
+        if self.checked:
+            self.checked.finish_action()
+
     def _warn_of_unchecked_tag(self) -> None:
-        warning = "%s has ignored If-Match. Let the action load an object with a version by self.get_object()."
+        warning = "%s has ignored If-Match. Let the action load the object of that tag by self.get_object()."
         claim = find_current_claim()
         if claim is None:
             view = f"{type(self._view).__module__}.{type(self._view).__qualname__}"
@@ -111,12 +111,6 @@ class RunningAction:
         else:
             endpoint = endpoint_of(claim.row.scope)
             claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))
-
-
-def _check_before_save(instance: Model, **_: object) -> None:
-    action = _running.get()
-    if action is not None:
-        action.check_again(instance)
 
 
 @cache

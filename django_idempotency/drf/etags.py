@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from hashlib import sha256
 from secrets import token_hex
+from typing import Any
 
-from django.db.models import Model
+from django.db.models import Field, Model
 from django.http import HttpResponse
 from django.http.response import HttpResponseBase
 from django.template.response import SimpleTemplateResponse
@@ -16,6 +18,7 @@ from rest_framework.request import Request
 
 # Compression makes a tag weak, or appends the encoding to it. The tag still names the same version.
 _TAG = re.compile(r'(?:W/)?"(?P<version>-?[0-9]+)(?:[-;].*)?"')
+_OF_MODEL = "-of-"
 
 
 class PreconditionFailed(APIException):
@@ -31,17 +34,27 @@ def read_versions(request: Request, header: str) -> set[str] | None:
     return {match["version"] if (match := _TAG.fullmatch(tag)) else tag for tag in parse_etags(value)}
 
 
-def set_cacheable_etag(response: HttpResponseBase, instance: Model, version: int) -> None:
+def name_model(version_field: Field[Any, Any]) -> str:
+    """Return the suffix by which a tag says whose version it has. An action may show one object, and load another."""
+    return _OF_MODEL + sha256(str(version_field).encode()).hexdigest()[:8]
+
+
+def is_tag_of_other_model(request: Request, version_field: Field[Any, Any]) -> bool:
+    tag = request.headers.get("If-Match", "")
+    return _OF_MODEL in tag and name_model(version_field) not in tag
+
+
+def set_cacheable_etag(response: HttpResponseBase, instance: Model, version: int, suffix: str) -> None:
     """Tag a response with the version and a digest, because one URL can show many objects and bodies of one version."""
     # A random tag matches no other response. It stays if the body is never known, as that of a stream.
-    random_tag = response["ETag"] = f'"{version}-{token_hex(16)}"'
+    random_tag = response["ETag"] = f'"{version}-{token_hex(16)}{suffix}"'
 
     def set_digest(rendered: HttpResponse) -> None:
         if rendered.get("ETag") == random_tag:  # The project may have set its own tag meanwhile.
             subject = f"{type(instance).__name__} {instance.pk} {rendered.get('Content-Type')}\n".encode()
             # The secret keeps clients from guessing a primary key that the body does not show.
             digest = salted_hmac("django_idempotency.etag", subject + rendered.content, algorithm="sha256")
-            rendered["ETag"] = f'"{version}-{digest.hexdigest()[:32]}"'
+            rendered["ETag"] = f'"{version}-{digest.hexdigest()[:32]}{suffix}"'
 
     if isinstance(response, SimpleTemplateResponse):
         response.add_post_render_callback(set_digest)

@@ -22,7 +22,7 @@ from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
 from .actions import RunningAction, find_writing_actions
 from .chosen_ids import find_id_fields, refuse_overwriting
-from .etags import PreconditionFailed, read_versions, set_cacheable_etag
+from .etags import PreconditionFailed, name_model, read_versions, set_cacheable_etag
 from .objects import find_serializer, has_queryset, lookup_argument, read_from, replace_method, write_alias
 from .saves import increment_on_save
 from .schema import show_contract
@@ -56,6 +56,7 @@ class PreconditionMixin(_Base):
 
     _is_changing = False
     _has_changed = False
+    _has_loaded_another = False
     _last_serializer: Any = None
     _running_action: RunningAction | None = None
 
@@ -120,11 +121,15 @@ class PreconditionMixin(_Base):
         return self.request.method in _READS and find_version_field(instance, self.version_field) is not None
 
     def _set_etag(self, response: Response, instance: Model) -> None:
-        version = self._require_version_field(instance).value_from_object(instance)
+        field = self._require_version_field(instance)
+        version = field.value_from_object(instance)
         if self.request.method not in _READS:
-            response["ETag"] = f'"{version}"'
+            # The client may send this tag next, in place of one that named its model.
+            suffix = name_model(field) if self._has_loaded_another else ""
+            response["ETag"] = f'"{version}{suffix}"'
             return
-        set_cacheable_etag(response, instance, version)
+        suffix = "" if self._is_about_one_object() else name_model(field)
+        set_cacheable_etag(response, instance, version, suffix)
         if str(version) in (read_versions(self.request, "If-Match") or ()):
             # The condition holds, but ConditionalGetMiddleware would compare the digest too.
             self.request.META["HTTP_IF_MATCH"] = "*"
@@ -172,18 +177,20 @@ class PreconditionMixin(_Base):
         except ObjectDoesNotExist:
             raise PreconditionFailed from None
         action = self._running_action
-        if action and action.checked and action.checked.is_same_row(instance) and not action.needs_second_check:
+        if action and action.checked and action.checked.is_same_row(instance):
             return version  # The action itself may have raised the version since.
-        self._check_preconditions(version.original)
+        self._check_preconditions(version)
         if action:
-            action.needs_check = action.needs_second_check = False
+            action.needs_check = False
         return version
 
-    def _check_preconditions(self, version: int) -> None:
+    def _check_preconditions(self, version: LockedVersion) -> None:
         wanted = read_versions(self.request, "If-Match")
         unwanted = read_versions(self.request, "If-None-Match")
-        present = {"*", str(version)}
+        present = {"*", str(version.original)}
         if wanted is not None and not wanted & present:
+            raise PreconditionFailed
+        if wanted and "*" not in wanted and version.is_reserved():
             raise PreconditionFailed
         if unwanted and unwanted & present:
             raise PreconditionFailed(_EXISTS)
@@ -243,6 +250,8 @@ class PreconditionMixin(_Base):
         shown = self._find_shown_instance(response)
         if any(isinstance(shown, field.model) for field in action.version_fields):
             self._has_changed = isinstance(getattr(shown, self.version_field), int)  # It may be an expression.
+        elif action.version_fields:
+            self._has_loaded_another = True
         return response
 
     def _show_stored_version(self, response: Response, version: LockedVersion) -> None:

@@ -3,10 +3,14 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Any
 
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
+
+from ..claims.slots import is_taken
+from ..conf import current
 
 
 def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:
@@ -69,12 +73,23 @@ class LockedVersion:
                 self._increment()
             setattr(self._instance, self._field.attname, self.current)
 
-    def increment_if_unchanged(self) -> bool:
-        """Return ``False`` if somebody has changed the row since the lock ended, ``True`` otherwise."""
-        if not isinstance(self._field, IntegerField):
-            return True  # The fields of django-concurrency make this comparison in save().
-        unchanged = self._row.filter(**{self._field.name: self.original})
-        return bool(unchanged.update(**{self._field.name: self.original + 1}))
+    def name_slot(self) -> tuple[str, str]:
+        """Return the database and the name of the slot by which an action reserves the original version."""
+        schema = getattr(connections[self._alias], "schema_name", "")  # django-tenants
+        subject = f"{self._alias} {schema} {self._field} {self._pk} {self.original}"
+        with_keys = current().DATABASES
+        alias = self._alias if self._alias in with_keys else with_keys[0]
+        return alias, sha256(subject.encode()).hexdigest()
+
+    def is_reserved(self) -> bool:
+        """Return whether an action has passed its check with this version, and still runs."""
+        return is_taken(*self.name_slot())
+
+    def has_changed(self) -> bool:
+        """After the lock has ended, wait for other writers, and return whether they have changed the version."""
+        with transaction.atomic(using=self._alias):
+            self._lock_sqlite()
+            return bool(self._stored.first() != self.original)
 
     def finish_action(self) -> None:
         """Like ``finish_change``, where the lock may have ended."""

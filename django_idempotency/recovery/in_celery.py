@@ -11,6 +11,7 @@ import logging
 import threading
 from collections import Counter
 from collections.abc import Iterable
+from datetime import timedelta
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -18,12 +19,12 @@ from uuid import UUID
 
 from django.db import connections
 
+from ..claims.slots import Slot, take_slot
 from ..schedules import CONCURRENCY_HEADER
 from ..storage import backlog, store_for
 from ..storage.errors import error_class
 from . import sweeping
 from .settling import SweptClaim
-from .slots import Slot, take_slot
 from .sweeping import Assignment, Sweep
 
 if TYPE_CHECKING:
@@ -33,6 +34,9 @@ logger = logging.getLogger("django_idempotency")
 
 _DEFAULT_CONCURRENCY = 4
 _HELPER_HEADER = "idempotency_helper"
+
+_HANGS_AFTER = timedelta(minutes=2)
+"""By then a task has begun its last claim. If that hangs, it must not keep the next sweep from the other systems."""
 
 _EXPIRE_AFTER = 120.0
 """Seconds. A later message is of no use, but the clocks of the workers may differ."""
@@ -56,7 +60,7 @@ def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float) -> Coun
 def _sweep_with_helpers(task: Task, alias: str, seconds: float) -> Counter[str]:
     sweep = Sweep(alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task))
     has_claims = backlog.find_due_systems(alias) or backlog.find_paused_systems(alias)
-    slot = take_slot(alias, 0) if has_claims else None
+    slot = take_slot(alias, 0, hangs_after=_HANGS_AFTER) if has_claims else None
     if slot is None:  # If there are claims, an earlier sweep is still at work on them.
         sweep.send_last_tasks()
         return sweep.tasks
@@ -72,11 +76,11 @@ def _sweep_with_helpers(task: Task, alias: str, seconds: float) -> Counter[str]:
 def _start_helper(task: Task, assignment: Assignment) -> bool:
     alias = assignment.alias
     # The slot is taken before the message is sent, so that messages do not pile up while all workers are busy.
-    slot = take_slot(alias, *range(1, _find_concurrency(task, alias)))
+    slot = take_slot(alias, *range(1, _find_concurrency(task, alias)), hangs_after=_HANGS_AFTER)
     if slot is None:
         return False
     header = {
-        "slot": slot.number,
+        "slot": slot.name,
         "token": str(slot.token),
         "system": assignment.system,
         "place": assignment.place,

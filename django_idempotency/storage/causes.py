@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .ages import Keys
 
 SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
-"""The scope of the claims by which sweepers bound their own number."""
+"""The scope of all slots (``claims.slots``). Workers of 0.4.0 know them by this text."""
 
 
 def unfinished_keys(alias: str) -> Keys:

@@ -1,19 +1,28 @@
 """``PreconditionMixin`` and extra actions that save by themselves."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from datetime import timedelta
+from functools import partial
 from threading import Barrier
+from unittest.mock import Mock
 
 import pytest
 from django.db import connection, transaction
+from django.db.models import F
+from django.utils import timezone
 from rest_framework.decorators import action
 from rest_framework.response import Response
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from django_idempotency.recovery.sweeping import sweep
 from tests.scenarios.conftest import committed, own_flush
-from tests.support.versioned import make_model, serve_model
+from tests.support.advisory_locks import run_together
+from tests.support.versioned import make_model, serializer_of, serve_model
 
 from .test_precondition_models import replicated
 
@@ -201,13 +210,104 @@ def test_an_action_can_compare_the_version_by_itself(model, serve_model):
     assert stored(model) == ("old", "shipped", 2)
 
 
-@pytest.mark.parametrize("serve_model", [()], indirect=True)
-@pytest.mark.parametrize("write", [save, lambda view, _: view.partial_update(view.request)], ids=["save", "update"])
-@pytest.mark.wide
-def test_an_action_without_a_transaction_does_not_overwrite_a_change_after_its_check(model, serve_model, write):
-    def write_late(view, order):
-        model.objects.update(name="rival", version=2)
-        return write(view, order)
+def send_meanwhile(send, *arguments, **options):
+    (response,) = run_together(partial(send, *arguments, **options))
+    return response.status_code
 
-    assert serve_model(model, ship=action_that(write_late))("post", "1/ship", if_match='"1"').status_code == 412
-    assert stored(model) == ("rival", "old", 2)
+
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+@pytest.mark.parametrize("rival", [("post", "1/refund"), ("patch", "1")], ids=["action", "update"])
+@pytest.mark.parametrize("around_check", [nullcontext, transaction.atomic])
+def test_a_rival_with_the_tag_of_a_running_action_writes_nothing(model, make_model, serve_model, rival, around_check):
+    refunds = make_model("Refund").objects
+    statuses = []
+
+    @action(detail=True, methods=["post"])
+    def refund(view, request, pk):
+        with around_check():
+            order = view.get_object()
+        refunds.create()
+        if refunds.count() == 1:
+            statuses.append(send_meanwhile(send, *rival, if_match='"1"'))
+        order.save()
+        return Response()
+
+    send = serve_model(model, refund=refund)
+    statuses.append(send("post", "1/refund", if_match='"1"').status_code)
+    assert (statuses, refunds.count(), stored(model)) == ([412, 200], 1, ("old", "old", 2))
+    assert not IdempotencyKey.objects.exists()
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("increments_itself", [False, True])
+def test_an_action_sees_the_version_of_its_tag_and_then_the_stored_one(model, serve_model, increments_itself):
+    def report_versions(view, order):
+        before = order.version
+        if increments_itself:
+            model.objects.update(version=F("version") + 1)
+            order.refresh_from_db()
+        order.save()
+        return Response([before, order.version])
+
+    response = serve_model(model, ship=action_that(report_versions))("post", "1/ship", if_match='"1"')
+    assert response.json() == [1, model.objects.get().version]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("calls_update", [False, True])
+def test_an_action_accepts_the_tag_of_another_object_that_its_get_shows(model, make_model, serve_model, calls_update):
+    addresses = make_model("Address").objects
+    addresses.create(version=7)
+
+    @action(detail=True, methods=["get", "put"], serializer_class=serializer_of(addresses.model))
+    def address(view, request, pk):
+        view.get_object()
+        if request.method == "PUT" and calls_update:
+            view.get_object = addresses.get
+            return view.update(request)
+        if request.method == "PUT":
+            addresses.update(name=request.data["name"])
+        return Response(view.get_serializer(addresses.get()).data)
+
+    send = serve_model(model, address=address, ship=action_that())
+    tag = send("get", "1/address")["ETag"]
+    response = send("put", "1/address", if_match=tag)
+    assert (response.status_code, addresses.get().name, model.objects.get().version) == (200, "new", 1)
+    assert send("post", "1/ship", if_match=tag).status_code == 412
+    if calls_update:
+        assert send("put", "1/address", key="stale", if_match=tag).status_code == 412
+        assert send("put", "1/address", key="next", if_match=response["ETag"]).status_code == 200
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [(IdempotencyMixin,)], indirect=True)
+class TestPaymentWithATag:
+    @pytest.fixture
+    def serve_payment(self, model, serve_model, no_operations):
+        def serve_payment(charge):
+            @operation("tests.pay", downstream_takes_keys=True)
+            def pay(op):
+                op.call("charge", charge)
+                return op.finish(lambda: model.objects.update(note="paid"))
+
+            policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
+            send = serve_model(model, ship=action_that(lambda *_: pay()), idempotency_policy=policy)
+            return partial(send, "post", "1/ship", if_match='"1"')
+
+        return serve_payment
+
+    @pytest.mark.parametrize("by_sweeper", [False, True])
+    def test_the_tag_of_an_interrupted_payment_is_spent(self, serve_payment, by_sweeper):
+        charge = Mock(side_effect=[TimeoutError, "paid"])
+        pay = serve_payment(charge)
+        assert [pay(key=key).status_code for key in "ab"] == [503, 412]
+        IdempotencyKey.objects.update(lease_expires_at=timezone.now() - timedelta(hours=1))
+        if by_sweeper:
+            assert [each.outcome for each in sweep("default", limit=9)] == ["finished"]
+        assert [pay(key=key).status_code for key in "ab"] == [201, 412]
+        assert len({call.args for call in charge.mock_calls}) == 1
+
+    def test_a_second_payment_is_refused_while_the_first_is_at_the_bank(self, serve_payment):
+        statuses = []
+        pay = serve_payment(lambda key: statuses.append(send_meanwhile(pay, key="b")))
+        assert (pay(key="a").status_code, statuses) == (201, [412])

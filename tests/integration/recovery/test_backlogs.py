@@ -15,9 +15,10 @@ from django.db import connections
 from django.utils import timezone
 
 from django_idempotency import tasks
+from django_idempotency.claims import slots
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
 from django_idempotency.operations import Declined, NotExecuted, System
-from django_idempotency.recovery import pauses, slots, sweeping
+from django_idempotency.recovery import pauses, sweeping
 from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
 from django_idempotency.schedules import beat_schedule
 from django_idempotency.storage import backlog

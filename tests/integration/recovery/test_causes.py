@@ -11,12 +11,12 @@ from django.core import serializers
 from django.db import OperationalError
 from django.db.models import Count
 
+from django_idempotency.claims.slots import take_slot
 from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import MayNotSendAgain, NotExecuted, System, Unknown
 from django_idempotency.outbound import send_request
 from django_idempotency.recovery.display import CAUSE_LABELS
-from django_idempotency.recovery.slots import take_slot
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.causes import cause_of_claim, system_of_claim, unfinished_keys
 

@@ -1,6 +1,7 @@
-"""Slots bound how many Celery tasks sweep a database at once, whichever machines they run on.
+"""A slot is a lock that needs neither a transaction nor a session, and holds across machines.
 
-A slot is an ordinary LEASED claim that is never sealed. If its task is lost or killed, its lease expires.
+It is an ordinary LEASED claim that is never sealed. If its holder is killed, its lease expires. Slots bound how many
+Celery tasks sweep a database, and reserve the version that an action has checked.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from uuid import UUID, uuid4
 
 from django.db import Error as DatabaseFailure
 
-from ..claims import renewal
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.fingerprint import SCHEME
@@ -23,20 +23,23 @@ from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.causes import SLOT_SCOPE
-
-_HANGS_AFTER = timedelta(minutes=2)
-"""By then a task has begun its last claim. If that hangs, it must not keep the next sweep from the other systems."""
+from ..storage.dialects import Now
+from . import renewal
 
 
 @dataclass(frozen=True)
 class Slot:
     alias: str
-    number: int
+    name: int | str
     token: UUID
 
     @property
     def id(self) -> UUID:
-        return record_id(SLOT_SCOPE, _name(self.number))
+        return record_id(SLOT_SCOPE, self.key)
+
+    @property
+    def key(self) -> str:
+        return f"slot-{self.name}"
 
     def release(self) -> bool:
         """Free the slot. Return False if it no longer belongs to this token."""
@@ -57,13 +60,16 @@ class Slot:
                 self.release()
 
 
-def take_slot(alias: str, *numbers: int) -> Slot | None:
-    """Take the first of these slots that is free. Return None if all are in use."""
-    slots = [Slot(alias, number, uuid4()) for number in numbers]
+def take_slot(alias: str, *names: int | str, hangs_after: timedelta = timedelta.max) -> Slot | None:
+    """Take the first of these slots that is free. Return None if all are in use.
+
+    :param hangs_after: a slot that has been held for so long counts as free.
+    """
+    slots = [Slot(alias, name, uuid4()) for name in names]
     holders: Any = with_ages(claims_in_flight(alias)).filter(id__in=[slot.id for slot in slots])
     in_use = set()
     for pk, token, lease_left, age in holders.values_list("id", "owner_token", "lease_left", "age"):
-        if lease_left > timedelta(0) and age < _HANGS_AFTER:
+        if lease_left > timedelta(0) and age < hangs_after:
             in_use.add(pk)
         else:
             store_for(alias).release(pk, token)
@@ -73,11 +79,16 @@ def take_slot(alias: str, *numbers: int) -> Slot | None:
     return None
 
 
+def is_taken(alias: str, name: int | str) -> bool:
+    slot = Slot(alias, name, uuid4())
+    return claims_in_flight(alias).filter(id=slot.id, lease_expires_at__gt=Now()).exists()
+
+
 def _claim(slot: Slot) -> bool:
     row = ClaimRow(
         id=slot.id,
         scope=SLOT_SCOPE,
-        key=_name(slot.number),
+        key=slot.key,
         fingerprint=bytes(32),
         fingerprint_scheme=SCHEME,
         owner_token=slot.token,
@@ -86,7 +97,3 @@ def _claim(slot: Slot) -> bool:
         max_wait=1.0,
     )
     return store_for(slot.alias).claim_committed(row).verdict is Verdict.CLAIMED
-
-
-def _name(number: int) -> str:
-    return f"slot-{number}"
