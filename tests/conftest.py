@@ -11,6 +11,7 @@ import gc
 import os
 import re
 import signal
+import sys
 from collections.abc import Generator, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +20,7 @@ from unittest.mock import patch
 import psycopg
 import pytest
 from django.db import connection
+from django.db.models import QuerySet
 from django.utils import translation
 
 from tests.support import claim_paths
@@ -212,4 +214,19 @@ def no_operations() -> Iterator[None]:
 
     load_operations()  # What is imported while they are hidden would be hidden for good.
     with patch.dict(registry, clear=True):
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def no_cursor_that_needs_a_session() -> Iterator[None]:
+    """Outside a transaction, the cursor of ``iterator()`` fails behind a pooler. So only a migration may open one."""
+    iterator = QuerySet.iterator
+
+    def guarded(rows, *args, **kwargs):
+        caller = sys._getframe(1).f_globals.get("__name__", "")
+        if caller.startswith("django_idempotency.") and caller != "django_idempotency.compat.records.principals":
+            pytest.fail(f"{caller} opens a server-side cursor. Use read_uncached(), or read in chunks.")
+        return iterator(rows, *args, **kwargs)
+
+    with patch.object(QuerySet, "iterator", guarded):
         yield

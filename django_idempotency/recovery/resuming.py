@@ -19,6 +19,7 @@ from django.db.models import Count, F, Q
 from django.db.models.lookups import Exact, GreaterThanOrEqual
 
 from ..core.wording import visible
+from ..internals.django.querysets import read_uncached
 from ..models import IdempotencyKey
 from ..storage import backlog
 from ..storage.ages import is_left_to_owner, is_paused, needs_review, span
@@ -77,7 +78,7 @@ def count_resumable(keys: Keys) -> list[ResumableGroup]:
         due_later=Count("pk", filter=Q(is_left_to_owner())),
     )
     with time_limit(keys.db):
-        return [ResumableGroup(*row) for row in rows.order_by("-total", "operation").iterator()]
+        return [ResumableGroup(*row) for row in read_uncached(rows.order_by("-total", "operation"))]
 
 
 def resume_keys(keys: Keys, reason: str, user: Any = None) -> Iterator[int]:
@@ -88,7 +89,7 @@ def resume_keys(keys: Keys, reason: str, user: Any = None) -> Iterator[int]:
     alias = keys.db
     paused = keys.filter(is_paused()).order_by("claimed_at").values_list("id", "owner_token")
     with time_limit(alias):
-        selected = list(paused.iterator())  # One scan. No index finds the next chunk by its cause.
+        selected = read_uncached(paused)  # One scan. No index finds the next chunk by its cause.
     remaining = iter(selected)
     while chunk := dict(islice(remaining, CHUNK)):
         resumed = _resume_chunk(alias, chunk, reason, user)

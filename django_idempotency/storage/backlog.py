@@ -18,6 +18,7 @@ from django.db import OperationalError, connections, transaction
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.states import IdempotencyMode, Record
+from ..internals.django.querysets import read_uncached
 from . import store_for
 from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
 from .backlog_indexes import CALL_INDEX, DUE_INDEX, IN_BACKLOG, POSTGRESQL_VALUES
@@ -143,7 +144,7 @@ def add_atomic_claims(alias: str) -> None:
     """
     claims = claims_in_flight(alias).filter(is_stale(), mode=IdempotencyMode.ATOMIC.value, sweep_after=None)
     ids = claims.values_list("id", flat=True)[:500]
-    end_pauses_of(alias, list(ids.iterator()))  # With a sweep_after, they are in the index.
+    end_pauses_of(alias, read_uncached(ids))  # With a sweep_after, they are in the index.
 
 
 def list_due(alias: str, *, limit: int) -> list[Record]:

@@ -29,7 +29,7 @@ from ..core.states import (
     State,
     Verdict,
 )
-from ..internals.django.querysets import delete_without_signals
+from ..internals.django.querysets import delete_without_signals, read_uncached
 from ..models import IdempotencyKey
 from .ages import NOT_SEALED
 from .base import COLUMNS, NEVER, Lease, as_kept, record_from
@@ -295,7 +295,7 @@ def _one_more(column: str) -> Least:
 
 
 def _found(keys: models.QuerySet[IdempotencyKey], now: datetime) -> Record | None:
-    rows = [*keys.iterator()]  # django-cacheops would answer first() with old steps, which would run again.
+    rows = read_uncached(keys)  # django-cacheops would answer first() with old steps, which would run again.
     return _record(rows[0], now) if rows else None
 
 

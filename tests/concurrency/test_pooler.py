@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from functools import partial
+from io import StringIO
 from uuid import uuid4
 
 import pytest
+from django.core.management import CommandError, call_command
 from django.db import connection, connections
 from django.db.backends.signals import connection_created
 
@@ -18,6 +22,7 @@ from django_idempotency.retention import coverage
 from django_idempotency.storage import connecting, store_for
 from django_idempotency.storage.connecting import background_connection, own_connection
 from django_idempotency.storage.transaction_state import transaction_on
+from tests.support.advisory_locks import run_together
 from tests.support.calls import ask
 from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
 from tests.support.payer import effects
@@ -173,3 +178,20 @@ def test_background_work_that_hangs_keeps_no_lease_from_being_renewed(crowd, mon
 
     with background_connection("default"):  # whose statement waits for a table that a migration has locked
         assert crowd.start(work).result(20) == "done"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("command", ["sweep", "resume --reason=Fixed.", "status", "partitions", "prune"])
+def test_a_command_needs_no_session(crowd, tmp_path, monkeypatch, command):
+    def run():
+        out = StringIO()
+        with suppress(CommandError):  # The report tells a failure from what only needs attention.
+            call_command("idempotency", *command.split(), "--json", stdout=out)
+        return json.loads(out.getvalue().splitlines()[-1])["databases"][0]["error"]
+
+    # As if each transaction got another connection to the server.
+    with pgbouncer(tmp_path, size=2, more="server_reset_query_always = 1") as port, monkeypatch.context() as patch:
+        patch.setitem(connections.settings["default"], "HOST", "127.0.0.1")
+        patch.setitem(connections.settings["default"], "PORT", port)
+        patch.setitem(connections.settings["default"], "DISABLE_SERVER_SIDE_CURSORS", False)
+        assert run_together(run) == [None]

@@ -1,6 +1,6 @@
 from django.contrib.auth.models import Group
 
-from django_idempotency.internals.django.querysets import delete_without_signals, named_database
+from django_idempotency.internals.django.querysets import delete_without_signals, named_database, read_uncached
 
 
 def test_rows_are_deleted_by_one_statement_without_being_read(db, django_assert_num_queries):
@@ -13,3 +13,10 @@ def test_rows_are_deleted_by_one_statement_without_being_read(db, django_assert_
 def test_only_using_names_the_database_of_a_queryset():
     assert named_database(Group.objects.using("reports")) == "reports"
     assert named_database(Group.objects) is None
+
+
+def test_read_uncached_asks_the_database_although_the_queryset_has_its_rows(db):
+    names = Group.objects.values_list("name", flat=True)
+    assert list(names) == []
+    Group.objects.create(name="new")
+    assert read_uncached(names) == ["new"]

@@ -27,12 +27,13 @@ auth_type = any
 pool_mode = transaction
 default_pool_size = {size}
 query_wait_timeout = 5
+{more}
 ignore_startup_parameters = extra_float_digits, options
 """
 
 
 @contextmanager
-def pgbouncer(folder: Path, *, size: int, entry: dict[str, str] | None = None) -> Iterator[int]:
+def pgbouncer(folder: Path, *, size: int, entry: dict[str, str] | None = None, more: str = "") -> Iterator[int]:
     """The port of a pooler in transaction mode, with so many connections to the server.
 
     Whoever waits for one of them for five seconds hears an error.
@@ -47,7 +48,7 @@ def pgbouncer(folder: Path, *, size: int, entry: dict[str, str] | None = None) -
     entry = entry or connection.settings_dict
     server = " ".join(f"{name.lower()}='{entry[name]}'" for name in ("HOST", "PORT", "USER", "PASSWORD") if entry[name])
     configuration = folder / "pgbouncer.ini"
-    configuration.write_text(_CONFIGURATION.format(name=entry["NAME"], server=server, port=port, size=size))
+    configuration.write_text(_CONFIGURATION.format(name=entry["NAME"], server=server, port=port, size=size, more=more))
     # It refuses to run as root.
     user = ["--user", "nobody"] if os.geteuid() == 0 else []
     process = subprocess.Popen([program, "--quiet", *user, configuration])

@@ -17,3 +17,11 @@ def named_database(rows: Any) -> str | None:
     """Return what ``using()`` has named. The public ``db`` asks the routers otherwise, which may need a request."""
     alias: str | None = rows._db
     return alias
+
+
+def read_uncached(rows: Any) -> list[Any]:
+    """Return the rows of a queryset past django-cacheops.
+
+    ``iterator()`` does that too, but its server-side cursor fails behind a pooler in transaction mode.
+    """
+    return list(rows._iterable_class(rows))
