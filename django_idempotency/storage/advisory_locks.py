@@ -19,12 +19,13 @@ from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..internals.psycopg import UNKNOWN, status_of
 from ..notices import warn_once
-from .errors import find_first_failure, is_temporary
+from .errors import find_first_failure, is_temporary, sqlstate
 from .transaction_state import is_begun
 
 logger = logging.getLogger("django_idempotency")
 
 _UNLOCK = re.compile(r'\bpg_advisory_unlock(_shared|_all)?"?\s*\(', re.IGNORECASE)
+_SHARED_LOCK = re.compile(r'\bpg_(try_)?advisory_lock_shared"?\s*\(', re.IGNORECASE)
 _ONLY_UNLOCK = re.compile(
     r"\s* SELECT \s+ (pg_catalog\.)? pg_advisory_unlock\w* \s* \( [^;]* \) (\s+ AS \s+ \w+)? [\s;]*",
     re.IGNORECASE | re.VERBOSE,
@@ -32,21 +33,39 @@ _ONLY_UNLOCK = re.compile(
 _COMMENT = re.compile(r"--[^\n]*|/\*.*?\*/", re.DOTALL)
 _MYSQL_UNLOCK = re.compile(r"\bRELEASE_(LOCK|ALL_LOCKS)\s*\(", re.IGNORECASE)
 
+# A text that changes with each transaction, and with each row that it writes. NULL if the server does not count rows.
+_WRITES = """(
+    SELECT concat_ws(' ', now(), count(*), sum(
+        pg_stat_get_xact_tuples_inserted(relation)
+        + pg_stat_get_xact_tuples_updated(relation)
+        + pg_stat_get_xact_tuples_deleted(relation)
+    )) FROM pg_locks WHERE mode = 'RowExclusiveLock' AND pid = pg_backend_pid()
+    HAVING current_setting('track_counts')::boolean
+)"""
+_OWN_LOCKS = "pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+_BEFORE_SHARED_LOCK = f"SELECT {_WRITES}, EXISTS (SELECT FROM {_OWN_LOCKS} AND mode = 'ShareLock')"  # noqa: S608
+
 # A session always gets a lock that it holds, even if others wait for it. Taking all of them saves parsing the unlock,
 # and prolongs nothing else: the others are either unlocked in this transaction too, or outlast it.
 # objsubid is 1 for a lock with one bigint, and 2 for a lock with two integers.
-_HOLD_UNTIL_COMMIT = """
+# A shared lock without a write has nothing to protect, and would keep others from taking it exclusively.
+_HOLD_UNTIL_COMMIT = f"""
 SELECT current_setting('transaction_isolation'), count(CASE
+    WHEN mode = 'ShareLock' AND {_WRITES} = %s THEN NULL
     WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_try_advisory_xact_lock_shared(classid::int8 << 32 | objid::int8)
     WHEN objsubid = 1 THEN pg_try_advisory_xact_lock(classid::int8 << 32 | objid::int8)
     WHEN mode = 'ShareLock' THEN pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
     ELSE pg_try_advisory_xact_lock(classid::int4, objid::int4)
-END) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
-"""
+END) FROM {_OWN_LOCKS}
+"""  # noqa: S608
 
 _RELEASED_EARLY = (
     "%s releases a lock of GET_LOCK() before the transaction of its key commits, so the next holder can miss its "
     "writes. Lock a row with select_for_update() instead, or take the lock around the protected code."
+)
+_DEADLOCK = (
+    "%s met a deadlock while its key kept an advisory lock until the commit. Take such locks in one order. If you "
+    "write under a shared lock and need the exclusive one later, take that one from the start."
 )
 _OLD_SNAPSHOT = (
     "%s uses an advisory lock in the transaction of its key, which is REPEATABLE READ, so it can miss the writes of "
@@ -59,13 +78,18 @@ class LockKeeper(db.TransparentWrapper):
 
     _warning: str | None = None
 
+    _has_kept_lock = False
+
+    _writes_before_shared_lock: str | None = None
+    """The value of ``_WRITES`` when the first of the present shared locks was taken."""
+
     _is_stuck = False
     """Whether an unlock has failed that cannot be sent again. Only the end of the session frees its lock."""
 
     def __init__(self, connection: BaseDatabaseWrapper, scope: str) -> None:
         self._connection: Any = connection
         self._scope = scope
-        self._word = "release_" if connection.vendor == "mysql" else "advisory_unlock"
+        self._word = "release_" if connection.vendor == "mysql" else "advisory_"
         self._postponed: list[tuple[str, Any]] = []
         # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
         db.wrappers_of(connection).insert(0, self)
@@ -73,17 +97,33 @@ class LockKeeper(db.TransparentWrapper):
     def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
         text = str(sql)  # That of psycopg's composed statements contains their SQL too.
         # Each query passes here, and finding a word is much faster than a regular expression.
-        if self._word not in text.lower() or not self._connection.in_atomic_block:
+        is_about_locks = self._word in text.lower() and self._connection.in_atomic_block
+        if is_about_locks and not self._prepare(sql, params, many):
+            return None  # Its own error would replace the exception or the response of the project.
+        try:
             return execute(sql, params, many, context)
+        except DatabaseFailure as error:
+            if self._has_kept_lock and sqlstate(error) == "40P01" and "advisory" in str(error):
+                self._warning = _DEADLOCK
+            raise
 
+    def _prepare(self, sql: Any, params: Any, many: bool) -> bool:
+        """Do what must come before a statement. Return ``False`` if it is not to be sent now."""
+        text = str(sql)
         if self._connection.vendor == "mysql" and _MYSQL_UNLOCK.search(text):
             self._warning = _RELEASED_EARLY
-        elif self._connection.vendor == "postgresql" and _UNLOCK.search(text):
-            if not db.cannot_commit(self._connection):
-                self._hold_until_commit()
-            elif self._postpone(sql, params, many) and not _is_handling_temporary_error():
-                return None  # Its own error would replace the exception or the response of the project.
-        return execute(sql, params, many, context)
+        if self._connection.vendor != "postgresql":
+            return True
+        is_broken = db.cannot_commit(self._connection)
+        if _UNLOCK.search(text):
+            if is_broken:
+                return not self._postpone(sql, params, many) or _is_handling_temporary_error()
+            self._hold_until_commit()
+        elif _SHARED_LOCK.search(text) and not is_broken:
+            writes, has_shared_lock = self._read_row(_BEFORE_SHARED_LOCK)
+            if not has_shared_lock:
+                self._writes_before_shared_lock = writes
+        return True
 
     def stop(self) -> None:
         """Call this after the transactions of the claim."""
@@ -114,18 +154,21 @@ class LockKeeper(db.TransparentWrapper):
                 logger.exception("An advisory lock could not be released, so its connection is closed.")
 
     def _hold_until_commit(self) -> None:
-        connection = self._connection
-        if not is_begun(connection):
+        if not is_begun(self._connection):
             return  # Nothing is written yet.
         try:
-            with connection.wrap_database_errors, connection.connection.cursor() as cursor:
-                cursor.execute(_HOLD_UNTIL_COMMIT)
-                isolation, _ = cursor.fetchone()
+            isolation, kept = self._read_row(_HOLD_UNTIL_COMMIT, self._writes_before_shared_lock)
         except BaseException:
             self._is_stuck = True  # The unlock is not sent.
             raise
+        self._has_kept_lock |= kept > 0
         if isolation == "repeatable read":
             self._warning = _OLD_SNAPSHOT
+
+    def _read_row(self, query: str, *params: Any) -> Any:
+        with self._connection.wrap_database_errors, self._connection.connection.cursor() as cursor:
+            cursor.execute(query, params)
+            return cursor.fetchone()
 
     def _postpone(self, sql: Any, params: Any, many: bool) -> bool:
         """Keep an unlock for later. Return ``False`` if it may do more, which must not run after a rollback."""

@@ -97,7 +97,9 @@ class TestOnPostgres:
         seen = []
 
         def work():
+            effect()
             with locked(key, suffix):
+                effect()
                 seen.append(find_locks())
             seen.append(find_locks())
             transaction.on_commit(lambda: seen.append(find_locks()))
@@ -130,7 +132,7 @@ class TestOnPostgres:
         assert connection.connection is None
 
     @every_framework
-    def test_a_deadlock_of_longer_locks_can_be_retried(self, site, way, mode):
+    def test_a_deadlock_of_longer_locks_is_logged_and_can_be_retried(self, site, way, mode, caplog):
         orders = [("1", "2"), ("1", "2"), ("2", "1")]
         barrier = Barrier(2, timeout=20)
 
@@ -150,6 +152,25 @@ class TestOnPostgres:
         keys = {response.status_code: key for key, response in zip("ab", responses, strict=True)}
         assert (sorted(keys), rows()) == ([201, 503], 1)
         assert (site.send(keys[503]).status_code, rows()) == (201, 2)
+        assert sum("met a deadlock while its key kept" in message for message in caplog.messages) == 1
+
+    @pytest.mark.parametrize("writes_first", [False, True])
+    def test_two_readers_under_a_shared_lock_both_get_it_exclusively(self, site, mode, writes_first):
+        both_read = Barrier(2, timeout=20)
+
+        def work():
+            query("SELECT set_config('lock_timeout', '20s', true)")
+            if writes_first:
+                effect()
+            with locked("7", "_shared"):
+                rows()
+                both_read.wait()
+            with locked("7"):
+                effect()
+
+        serve(site, work, mode=mode)
+        responses = run_together(partial(site.send, "a"), partial(site.send, "b"))
+        assert [response.status_code for response in responses] == [201, 201]
 
     def test_a_lock_under_repeatable_read_is_logged(self, site, caplog):
         def work():
