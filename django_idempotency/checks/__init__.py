@@ -65,6 +65,7 @@ def find_view_faults() -> list[Cause]:
     faults = list(views.check_in_force(in_use))
     faults += views.check_chosen_ids(in_use)
     faults += views.check_outer_transactions(in_use)
+    faults += views.check_revision_middleware(in_use)
     for protection in protections:
         faults += views.check_protection(protection)
     for alias in current().DATABASES:

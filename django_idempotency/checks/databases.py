@@ -20,9 +20,10 @@ from ..retention.partitions import read_reach
 from ..storage import inspection
 from ..storage.errors import error_class, sqlstate
 from ..storage.layouts import is_flat
-from ..storage.mariadb import refusal, write_nothing
+from ..storage.mariadb import find_tables_without_transactions, refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transaction_state import time_limit
+from .causes import name_some
 from .health import check_health
 from .ids import build_message, short_id
 from .layouts import check_citus, report_other_layout
@@ -106,6 +107,7 @@ def _check_migrated(
 ) -> Iterator[CheckMessage]:
     if connection.vendor == "mysql":
         write_nothing(connection)
+        yield from _check_engines(connection)
     if connection.vendor == "postgresql":
         faults = list(_check_table(connection, policies))
         yield from faults
@@ -212,6 +214,28 @@ def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterato
         return
     if not flat:
         yield from _check_partitions(alias, read_reach(connection), layout.may_create, policies)
+        yield from _check_publications(connection)
+
+
+def _check_publications(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    for name in inspection.find_publications(connection):
+        yield build_message(
+            "W084",
+            f"The publication {name!r} on {connection.alias!r} includes the recorded responses. The first row in a new "
+            "partition stops the replication to a subscriber, also that of your own tables.",
+            "Publish a list of tables (FOR TABLE) without those whose names begin with idempotency_. If its consumers "
+            "skip these tables, silence this check.",
+        )
+
+
+def _check_engines(connection: BaseDatabaseWrapper) -> Iterator[CheckMessage]:
+    tables = find_tables_without_transactions(connection)
+    if tables:
+        yield build_message(
+            "W085",
+            f"On {connection.alias!r}, writes to {name_some(tables)} cannot be rolled back, so a retry repeats them.",
+            "Run ALTER TABLE … ENGINE=InnoDB. If no protected code uses these tables, silence this check.",
+        )
 
 
 def _report_missing(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage]:

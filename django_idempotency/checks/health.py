@@ -51,6 +51,7 @@ HEALTH = {
     "W052": "Let vacuum keep up",
     "W051": "Decide what needs review",
     "W053": "Decide what needs review",
+    "W084": "Keep the keys out of publications",
     "W074": "Keep encryption keys",
     "W073": "Mend what keeps failing",
     "W070": "Mend what keeps failing",

@@ -83,6 +83,12 @@ def check_alias(alias: str) -> Iterator[CheckMessage]:
             "ATOMIC mode works there: in the other modes, a retry gets 503.",
             "Use the engine 'django.db.backends.postgresql' with OPTIONS['pool'], or PgBouncer.",
         )
+    if vendor in ("postgresql", "mysql", "sqlite") and not connections[alias].features.uses_savepoints:
+        yield build_message(
+            "W086",
+            f"The engine of {alias!r} has no savepoints, so a view's writes can commit although it raised an error.",
+            "Use Django's own engine for the database that holds keys.",
+        )
     if not entry["AUTOCOMMIT"]:
         yield build_message(
             "E011",

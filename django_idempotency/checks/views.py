@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 from django.apps import apps
 from django.conf import settings as django_settings
@@ -70,6 +71,35 @@ def check_outer_transactions(views: Iterable[ViewInUse]) -> Iterator[CheckMessag
             else:
                 why = "atomic() on another database is around the view, so a retry may miss or repeat its writes."
                 yield build_message("W058", why, _MOVE_ATOMIC, name)
+
+
+def check_revision_middleware(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
+    if not apps.is_installed("reversion"):
+        return
+    aliases: set[str | None] = set()
+    for view in filter(_may_be_protected, views):
+        aliases |= _databases_of_keys(view)
+    for path in django_settings.MIDDLEWARE:
+        middleware = import_string(path)
+        if not _opens_atomic_revision(middleware):
+            continue
+        if (middleware.using or written_to(import_string("reversion.models.Revision"))) in aliases:
+            yield build_message(
+                "W043",
+                "This middleware opens a transaction around each request, so each request with a key fails.",
+                "Replace it by a subclass of RevisionMiddleware with atomic = False. Revisions are then saved after "
+                "the commit. Set ATOMIC_REQUESTS if other views rely on the transaction.",
+                path,
+            )
+
+
+def _opens_atomic_revision(middleware: Any) -> bool:
+    """A subclass that overrides a method may leave the protected views out."""
+    original = import_string("reversion.middleware.RevisionMiddleware")
+    for name in ("__init__", "__call__", "request_creates_revision"):
+        if getattr(middleware, name, None) is not getattr(original, name):
+            return False
+    return bool(middleware.atomic)
 
 
 _MOVE_ATOMIC = (

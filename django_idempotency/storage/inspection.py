@@ -117,6 +117,15 @@ SELECT pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(c.relnamespace,
 FROM pg_class AS c WHERE c.oid = 'idempotency_key_sealed'::regclass
 """
 
+# A publication that lists the present partitions one by one does not get new ones.
+_PUBLICATIONS = """
+SELECT DISTINCT pubname FROM pg_publication AS p, pg_class AS parent
+WHERE parent.oid IN ('idempotency_key'::regclass, 'idempotency_key_sealed'::regclass) AND NOT pubviaroot AND (
+    puballtables
+    OR EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = parent.relnamespace)
+    OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = parent.oid)
+) ORDER BY pubname
+"""
 
 _UPKEEP = """
 SELECT n_dead_tup, clock_timestamp() - greatest(last_vacuum, last_autovacuum)
@@ -150,6 +159,13 @@ def flat_layout(connection: BaseDatabaseWrapper) -> Layout | None:
         is_flat, has_function, denied = cursor.fetchone()
     missing = () if has_function else ("the function idempotency_limit_silence_v2",)
     return Layout(missing, tuple(denied), may_create=False) if is_flat else None
+
+
+def find_publications(connection: BaseDatabaseWrapper) -> list[str]:
+    """Return the publications that send partitions of records under their own names, which a subscriber lacks."""
+    with connection.cursor() as cursor:
+        cursor.execute(_PUBLICATIONS)
+        return [name for (name,) in cursor.fetchall()]
 
 
 def lock_like_a_claim(connection: BaseDatabaseWrapper) -> None:

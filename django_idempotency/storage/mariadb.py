@@ -73,6 +73,17 @@ def write_nothing(connection: Any) -> None:
             cursor.execute(_limit_table_wait(connection, statement, 2))
 
 
+def find_tables_without_transactions(connection: Any) -> list[str]:
+    """Return the tables of Django's models whose engine cannot roll back, such as MyISAM and Aria."""
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "SELECT table_name FROM information_schema.tables JOIN information_schema.engines USING (engine) "
+            "WHERE table_schema = database() AND transactions = 'NO'"
+        )
+        tables = {name for (name,) in cursor.fetchall()}
+    return sorted(tables.intersection(connection.introspection.django_table_names()))
+
+
 class MariaDBStore(PortableStore):
     renews_leases = True
 
