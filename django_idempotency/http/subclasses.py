@@ -43,11 +43,19 @@ def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
     # Only what the subclass changes. A decorator may have changed other attributes, such as login_required.
     own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
     # On a proxy, setting __wrapped__ would make it call the unprotected view.
-    update_wrapper(strip_tracers(rebuilt), view)
+    inner = strip_tracers(rebuilt)
+    while _is_proxy(inner):
+        inner = strip_tracers(inner.__wrapped__)
+    update_wrapper(inner, view)
     vars(rebuilt).update(own)
     for tracer in reversed(_find_added_tracers(view, plain)):
         rebuilt = trace_like(tracer, rebuilt)
     return rebuilt
+
+
+def _is_proxy(layer: Any) -> bool:
+    """A proxy, such as one of wrapt, passes for an instance of the class of what it wraps."""
+    return type(layer) is not layer.__class__
 
 
 def _find_added_tracers(view: Any, plain: Any) -> list[Any]:

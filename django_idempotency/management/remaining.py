@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
+from datetime import timedelta
+from typing import Any
 
-from django.db.models import Count, Q
+from django.db.models import Count, Max, Q
 
-from ..core.wording import number_of
+from ..core.wording import in_words, number_of
 from ..storage import staged_tasks
-from ..storage.ages import is_stale, needs_review
+from ..storage.ages import is_paused, is_stale, needs_review, stale_for
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from ..storage.transaction_state import time_limit
@@ -21,6 +23,14 @@ class Remaining:
     paused: int
     needs_review: int
     unsent_tasks: int
+    waiting: int
+    """Keys that only the lease of their last attempt keeps from sweeps. A Retry-After prolongs that lease."""
+    next_due_in: float | None
+    """The seconds until the first paused or waiting key is due."""
+
+    def document(self) -> dict[str, Any]:
+        # Scripts add up the fields of 0.4.0 to learn whether anything is left.
+        return asdict(self) | {"paused": self.paused + self.waiting}
 
     def describe(self, *, sweeps_again: bool) -> Iterator[str]:
         """Yield a line for each kind of work that is left."""
@@ -34,6 +44,7 @@ class Remaining:
                 f"{number_of(self.paused, 'key')} paused until a later sweep. "
                 "If the cause is fixed, manage.py idempotency resume ends the pause."
             )
+        yield from self.describe_wait()
         if self.needs_review:
             yield (
                 f"{number_of(self.needs_review, 'key')} needing review, which sweeps skip. "
@@ -42,16 +53,27 @@ class Remaining:
         if self.unsent_tasks:
             yield f"{number_of(self.unsent_tasks, 'task')} unsent. A later sweep tries again."
 
+    def describe_wait(self) -> Iterator[str]:
+        if self.waiting:
+            yield f"{number_of(self.waiting, 'key')} waiting for a lease or a Retry-After, which cannot be shortened."
+        if self.next_due_in is not None:
+            yield f"The next key becomes due in {in_words(timedelta(seconds=self.next_due_in))}."
+
 
 def count_remaining(alias: str) -> Remaining:
     """Count in one pass over the claims. Requests that are running normally are left out."""
     due = Q(is_stale())
     interrupted = Q(held_reason__isnull=False) | Q(lease_expires_at__lte=Now())
+    later = (interrupted | is_paused()) & ~due & ~needs_review()
     with time_limit(alias):
         keys = unfinished_keys(alias).aggregate(
             due=Count("pk", filter=due),
-            paused=Count("pk", filter=interrupted & ~due & ~needs_review()),
+            paused=Count("pk", filter=is_paused() & ~needs_review()),
+            waiting=Count("pk", filter=later & ~is_paused()),
+            stale_for=Max(stale_for(), filter=later),
             needs_review=Count("pk", filter=needs_review()),
         )
         tasks = staged_tasks.measure_backlog(alias)
-    return Remaining(**keys, unsent_tasks=tasks.staged)
+    nearest = keys.pop("stale_for")
+    next_due_in = None if nearest is None else -nearest.total_seconds()
+    return Remaining(**keys, next_due_in=next_due_in, unsent_tasks=tasks.staged)

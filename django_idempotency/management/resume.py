@@ -1,4 +1,4 @@
-"""Hand keys that are postponed or need review back to the sweeper, for example after a fix is deployed.
+"""Hand keys that are paused or need review back to the sweeper, for example after a fix is deployed.
 
 A key must meet all given conditions. Its lease still counts, and a call that may not be sent again is not sent: that
 key needs review again. If somebody has finished a request by hand, record its answer in the admin first.
@@ -23,6 +23,7 @@ from ..core.wording import number_of, visible
 from ..recovery.resuming import ResumableGroup, count_resumable, resume_keys, select_keys
 from ..storage.causes import unfinished_keys
 from . import reports
+from .remaining import count_remaining
 from .reports import DatabaseReport, Options, Output
 
 _CONDITIONS = ("operation", "system", "cause", "older_than")
@@ -65,6 +66,8 @@ def run(output: Output, options: Options) -> None:
     user = _find_user(options["user"])
     conditions = {name: options[name] for name in _CONDITIONS}
 
+    waits: dict[str, Iterator[str]] = {}
+
     def resume(report: ResumeReport) -> None:
         unfinished = unfinished_keys(report.database)
         keys = select_keys(unfinished, **conditions)
@@ -75,11 +78,14 @@ def run(output: Output, options: Options) -> None:
             for number in resume_keys(keys, reason, user):
                 report.resumed += number
                 output.print_progress(f"{report.database}: {report.resumed:,} of {report.selected:,} keys")
+        if not (dry_run and report.groups):
+            waits[report.database] = count_remaining(report.database).describe_wait()
 
     results = reports.report_each(options, ResumeReport, resume)
     lines: list[str] = []
     for report in results:
         lines += _describe(report, dry_run)
+        lines += [f"{report.database}: {line}" for line in waits.get(report.database, ())]
     output.print_reports(results, lines, dry_run=dry_run)
     reports.raise_errors(results)
 
@@ -106,10 +112,10 @@ def _describe(report: ResumeReport, dry_run: bool) -> Iterator[str]:
     if report.groups:
         yield from _describe_selected(report, dry_run)
     elif report.others:
-        yield f"{report.database}: no key that is postponed or needs review meets the conditions. There are:"
+        yield f"{report.database}: no key that is paused or needs review meets the conditions. There are:"
         yield from map(_describe_group, report.others)
     elif not report.error:
-        yield f"{report.database}: no key is postponed or needs review."
+        yield f"{report.database}: no key is paused or needs review."
 
 
 def _describe_selected(report: ResumeReport, dry_run: bool) -> Iterator[str]:

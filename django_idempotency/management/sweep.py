@@ -13,7 +13,7 @@ import time
 from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -47,7 +47,7 @@ class SweepReport(reports.DatabaseReport):
 
     def document(self) -> dict[str, Any]:
         counts = {outcome.value: self.outcomes[outcome] for outcome in SweepOutcome}
-        remaining = asdict(self.remaining) if self.remaining else None
+        remaining = self.remaining.document() if self.remaining else None
         return {"database": self.database, **counts, **self.tasks, "remaining": remaining, "error": self.error}
 
 

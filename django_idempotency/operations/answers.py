@@ -8,7 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..claims.hold_reasons import name_step
+from ..claims.hold_reasons import (
+    MisusedOperation,  # noqa: F401 - pickles of 0.2.0 name it here
+    name_step,
+)
 from ..claims.packing import note_operation
 from ..core.causes import Cause
 from ..core.errors import LoggableError, NeedsReview, without_arguments

@@ -1,6 +1,7 @@
 """``idempotency resume``: which keys it selects, and that it takes no protection away."""
 
 import json
+import re
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,7 @@ from django.utils import timezone
 from django_idempotency import functions
 from django_idempotency.core.causes import Cause
 from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown
-from django_idempotency.operations import System
+from django_idempotency.operations import NotExecuted, System
 from django_idempotency.recovery import resuming
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
@@ -220,3 +221,15 @@ def test_200_keys_of_a_renamed_step_are_resumed_and_booked_once_while_sweepers_a
     assert workshop.effects == orders
     assert list(Counter(workshop.sent).values()) == [2] * 200, "each is sent once more, under its first key"
     assert not unfinished_keys(workshop.alias).exists()
+
+
+@pytest.mark.wide
+@on_both_stores
+def test_sweep_and_resume_both_name_the_end_of_a_retry_after(workshop):
+    stale(workshop, [NotExecuted(retry_after=3600)], give_up_after=timedelta(hours=2))
+    out = StringIO()
+    call_command("idempotency", "sweep", stdout=out)
+    assert "resume" not in out.getvalue()
+    for said in (out.getvalue(), resume()):
+        assert "1 key waiting for a lease or a Retry-After" in said
+        assert re.search(r"becomes due in (5\d|60) minutes", said)

@@ -10,7 +10,7 @@ import subprocess
 import sys
 from io import StringIO
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock
 
 import pytest
 from django.core.management import call_command
@@ -93,8 +93,9 @@ class TestOutcomes:
             f"default: {key.pk} tests.takes_keys: postponed: the call 'send' ended in TimeoutError",
             "default: 1 postponed",
             ONE_PAUSED,
+            ANY,
         ]
-        assert sweep()[0].splitlines() == [ONE_PAUSED]
+        assert sweep()[0].splitlines() == [ONE_PAUSED, ANY]
         let_time_pass()
         assert "swept 1 time" in sweep("--dry-run")[0]
 
@@ -118,7 +119,7 @@ class TestOutcomes:
         assert failure is None
         assert f"{broken.pk} tests.out_of_order: postponed: ZeroDivisionError" in out
         assert f"{key.pk} tests.takes_keys: finished" in out
-        assert out.splitlines()[-2] == "default: 1 finished, 1 postponed"
+        assert out.splitlines()[-3] == "default: 1 finished, 1 postponed"
 
     def test_each_is_told_as_it_is_done(self, outside):
         """Not at the end: somebody may be waiting for the first of a thousand."""
@@ -245,7 +246,14 @@ class TestJson:
         }  # fmt: skip
         assert (records[1]["id"], records[1]["outcome"]) == (str(left.pk), "needs_review")
         assert records[1]["reason"]
-        assert summary["databases"][0].pop("remaining") == {"due": 0, "paused": 0, "needs_review": 1, "unsent_tasks": 0}
+        assert summary["databases"][0].pop("remaining") == {
+            "due": 0,
+            "paused": 0,
+            "needs_review": 1,
+            "unsent_tasks": 0,
+            "waiting": 0,
+            "next_due_in": None,
+        }
         assert summary == {
             "dry_run": False,
             "databases": [

@@ -52,7 +52,10 @@ def test_json_on_a_terminal_has_no_progress_and_counts_what_remains(outside):
     held(), held(), held()
     outside.is_silent()
     _, summary = map(json.loads, sweep_on_terminal("--json", "--limit=1"))
-    assert summary["databases"][0]["remaining"] == {"due": 2, "paused": 1, "needs_review": 1, "unsent_tasks": 0}
+    assert (
+        summary["databases"][0]["remaining"].items()
+        >= {"due": 2, "paused": 1, "needs_review": 1, "unsent_tasks": 0}.items()
+    )
 
 
 def test_a_sweep_that_is_out_of_time_says_how_many_keys_remain(outside, monkeypatch):

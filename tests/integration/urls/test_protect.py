@@ -422,3 +422,15 @@ def test_the_recipe_protects_a_router_without_its_exclusions(serve, send, router
     serve(run_recipe("whole-api.md", "router.urls", router=router, SearchViewSet=search).urlpatterns)
     assert listed(protected=True) == ["POST /orders/", "POST /orders/refund/"]
     assert_replayed(send("/orders/"), send("/orders/"))
+
+
+@pytest.mark.parametrize("cls", [Page, Api])
+@pytest.mark.parametrize("wrap", [staff_by_wrapt, StaffProxy], ids=["wrapper", "proxy"])
+def test_a_view_acts_once_and_keeps_a_proxy_that_each_as_view_returns(serve, send, monkeypatch, cls, wrap):
+    as_view = View.as_view.__func__
+    monkeypatch.setattr(View, "as_view", classmethod(lambda cls, **options: wrap(as_view(cls, **options))))
+    serve(protect([path("", cls.as_view())], strict=True))
+    assert_replayed(send(), send())
+    assert Group.objects.count() == 1
+    User.objects.update(is_staff=False)
+    assert send().status_code == 403

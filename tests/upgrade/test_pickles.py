@@ -1,0 +1,32 @@
+"""An error that an earlier release has pickled, as into Celery's results, names the module that it was in."""
+
+import pickle
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.releases import FORMATS
+
+pytestmark = pytest.mark.wide
+
+PICKLE_ERRORS = """
+import pickle, sys, django
+from django.conf import settings
+settings.configure(INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"])
+django.setup()
+import django_idempotency.functions, django_idempotency.operations
+
+errors = [Exception]
+for error in errors:
+    errors += error.__subclasses__()
+ours = [each for each in errors if each.__module__.startswith("django_idempotency") and each.__name__[0] != "_"]
+pickle.dump({each.__name__: each for each in ours}, sys.stdout.buffer)
+"""
+
+
+@pytest.mark.parametrize("number", list(FORMATS)[1:])
+def test_pickle_finds_each_error_of_an_earlier_release(release, number):
+    errors = pickle.loads(subprocess.check_output([sys.executable, "-c", PICKLE_ERRORS], cwd=release(number)))
+    assert "NotStorable" in errors
+    assert [each.__name__ for each in errors.values()] == list(errors)
