@@ -6,9 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from contextvars import ContextVar
 from dataclasses import replace
-from functools import partial
 from typing import Any
 from uuid import UUID, uuid5
 
@@ -64,10 +62,6 @@ from .leased import CommittedClaim
 from .on_commit import isolate_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
-
-
-with_first_record: ContextVar[Callable[[], None] | None] = ContextVar("django_idempotency_first_record", default=None)
-"""A write of the caller that must commit with an operation's first record, after which a sweeper may finish it."""
 
 
 def token_after_answer(owner_token: UUID) -> UUID:
@@ -189,9 +183,6 @@ class PhasedClaim(CommittedClaim):
         """Call ``run`` in the last transaction, which also seals the key with the response that it returns."""
         with self._transaction("op.finish", lambda record: record.state is State.SEALED):
             response = run()
-            write = self._find_callers_write()
-            if write and response.status < 400:
-                write()
             self.seal(pack(response), durable=self._is_durable)
         self.sealed = response
         self.log_sealed(response)
@@ -354,8 +345,7 @@ class PhasedClaim(CommittedClaim):
             self._renewal.restart_cap()
 
     def _advance(self, progress: Progress, lease: float, stale_after: float) -> bool:
-        advance = partial(
-            self.store.advance,
+        return self.store.advance(
             self.row.id,
             self.row.owner_token,
             progress,
@@ -364,17 +354,6 @@ class PhasedClaim(CommittedClaim):
             durable=self._is_durable,
             least_steps=self.least_steps,
         )
-        write = self._find_callers_write()
-        if write is None:
-            return advance()
-        with transaction.atomic(using=self.store.alias, savepoint=False):
-            has_advanced = advance()
-            if has_advanced:
-                write()
-        return has_advanced
-
-    def _find_callers_write(self) -> Callable[[], None] | None:
-        return with_first_record.get() if self.progress is None else None
 
     def record_lost_phases(self, error: Exception) -> None:
         """If a write was refused because the database has lost phases, record them and the calls that followed.

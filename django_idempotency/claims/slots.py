@@ -7,13 +7,13 @@ Celery tasks sweep a database, and reserve the version that an action has checke
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 from uuid import UUID, uuid4
 
-from django.db import Error as DatabaseFailure
+from django.db import Error as DatabaseFailure, connections, transaction
 
 from ..conf import current
 from ..core.contexts import contextmanager
@@ -40,6 +40,25 @@ class Slot:
     @property
     def key(self) -> str:
         return f"slot-{self.name}"
+
+    def take(self, lease: timedelta) -> bool:
+        """Return False if the slot has another holder."""
+        row = ClaimRow(
+            id=self.id,
+            scope=SLOT_SCOPE,
+            key=self.key,
+            fingerprint=bytes(32),
+            fingerprint_scheme=SCHEME,
+            owner_token=self.token,
+            mode=IdempotencyMode.LEASED,
+            lease=lease.total_seconds(),
+            max_wait=1.0,
+        )
+        with ExitStack() as stack:
+            if connections[self.alias].vendor == "sqlite":
+                stack.enter_context(transaction.atomic(using=self.alias))
+                self.release()  # SQLite waits for other writers only if a transaction begins with a write.
+            return store_for(self.alias).claim_committed(row).verdict is Verdict.CLAIMED
 
     def release(self) -> bool:
         """Free the slot. Return False if it no longer belongs to this token."""
@@ -74,26 +93,12 @@ def take_slot(alias: str, *names: int | str, hangs_after: timedelta = timedelta.
         else:
             store_for(alias).release(pk, token)
     for slot in slots:
-        if slot.id not in in_use and _claim(slot):
+        if slot.id not in in_use and slot.take(current().LEASE):
             return slot
     return None
 
 
-def is_taken(alias: str, name: int | str) -> bool:
-    slot = Slot(alias, name, uuid4())
-    return claims_in_flight(alias).filter(id=slot.id, lease_expires_at__gt=Now()).exists()
-
-
-def _claim(slot: Slot) -> bool:
-    row = ClaimRow(
-        id=slot.id,
-        scope=SLOT_SCOPE,
-        key=slot.key,
-        fingerprint=bytes(32),
-        fingerprint_scheme=SCHEME,
-        owner_token=slot.token,
-        mode=IdempotencyMode.LEASED,
-        lease=current().LEASE.total_seconds(),
-        max_wait=1.0,
-    )
-    return store_for(slot.alias).claim_committed(row).verdict is Verdict.CLAIMED
+def find_holder(alias: str, name: int | str) -> UUID | None:
+    """Return the token with which a slot is held, or None if it is free."""
+    held = claims_in_flight(alias).filter(id=Slot(alias, name, uuid4()).id, lease_expires_at__gt=Now())
+    return held.values_list("owner_token", flat=True).first()

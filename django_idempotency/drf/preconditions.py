@@ -177,7 +177,7 @@ class PreconditionMixin(_Base):
         except ObjectDoesNotExist:
             raise PreconditionFailed from None
         action = self._running_action
-        if action and action.checked and action.checked.is_same_row(instance):
+        if action and action.has_checked(instance, version.original):
             return version  # The action itself may have raised the version since.
         self._check_preconditions(version)
         if action:
@@ -190,7 +190,7 @@ class PreconditionMixin(_Base):
         present = {"*", str(version.original)}
         if wanted is not None and not wanted & present:
             raise PreconditionFailed
-        if wanted and "*" not in wanted and version.is_reserved():
+        if wanted and "*" not in wanted and version.reservation.is_taken():
             raise PreconditionFailed
         if unwanted and unwanted & present:
             raise PreconditionFailed(_EXISTS)
@@ -225,7 +225,7 @@ class PreconditionMixin(_Base):
             has_tag = "If-Match" in self.request.headers
             if self._action_requires_tag and not has_tag:
                 raise PreconditionRequired
-            action = RunningAction(self, self._lock_and_check, needs_check=has_tag)
+            action = RunningAction(self, self._lock_and_check, needs_check=has_tag, is_strict=self._action_requires_tag)
             self._running_action = action
             try:
                 return self._run_action(action, handle)

@@ -3,14 +3,13 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
-from hashlib import sha256
+from functools import cached_property
 from typing import Any
 
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
-from ..claims.slots import is_taken
-from ..conf import current
+from ..claims.reservations import Reservation
 
 
 def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:
@@ -73,17 +72,18 @@ class LockedVersion:
                 self._increment()
             setattr(self._instance, self._field.attname, self.current)
 
-    def name_slot(self) -> tuple[str, str]:
-        """Return the database and the name of the slot by which an action reserves the original version."""
-        schema = getattr(connections[self._alias], "schema_name", "")  # django-tenants
-        subject = f"{self._alias} {schema} {self._field} {self._pk} {self.original}"
-        with_keys = current().DATABASES
-        alias = self._alias if self._alias in with_keys else with_keys[0]
-        return alias, sha256(subject.encode()).hexdigest()
-
-    def is_reserved(self) -> bool:
-        """Return whether an action has passed its check with this version, and still runs."""
-        return is_taken(*self.name_slot())
+    @cached_property
+    def reservation(self) -> Reservation:
+        connection = connections[self._alias]
+        options: Any = self._field.model._meta
+        primary_key = {}
+        for field in options.pk_fields:
+            value = field.value_from_object(self._instance)
+            if not isinstance(value, int):  # psycopg would wrap it in a class with another text.
+                value = field.get_db_prep_value(value, connection)
+            primary_key[field.column] = str(value)
+        schema = getattr(connection, "schema_name", "")  # django-tenants
+        return Reservation(self._alias, schema, options.db_table, primary_key, str(self._field.column), self.original)
 
     def has_changed(self) -> bool:
         """After the lock has ended, wait for other writers, and return whether they have changed the version."""

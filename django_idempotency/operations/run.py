@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
+from dataclasses import asdict
 from typing import Any
 
 from ..claims.hold_reasons import LostPhases, MisusedOperation
 from ..claims.phased import PhasedClaim
+from ..claims.reservations import current_reservation
 from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
@@ -19,7 +21,7 @@ from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
-from .terms import note_terms
+from .terms import RESERVATION, note_terms
 
 
 def run(
@@ -76,6 +78,10 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
     progress = claim.progress
     if progress is None:
         terms = note_terms(claim.policy, current().resolve(definition.policy))
+        reservation = current_reservation.get()
+        if reservation is not None:
+            reservation.take_for_operation(claim.row.id)
+            terms[RESERVATION] = asdict(reservation)
         return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")

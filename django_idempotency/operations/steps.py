@@ -17,6 +17,7 @@ from typing import Any
 
 from ..claims.hold_reasons import MisusedOperation, UndecidableCall, name_step
 from ..claims.phased import PhasedClaim
+from ..claims.reservations import Reservation
 from ..core.derivation import derive_key
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
@@ -41,7 +42,7 @@ from .answers import (
 )
 from .calls import attempt_call, refuse_transactions
 from .systems import System
-from .terms import NAMESPACE
+from .terms import NAMESPACE, RESERVATION
 
 
 class Op:
@@ -236,12 +237,20 @@ class Op:
             answer = Answer(status, copy(self._claim.run_in_phase(fn), "the result of finish"))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
             read_body(sent.body or b"")  # A result that no retry could read must not be committed.
+            self._end_reservation(status)
             return sent
 
         pack = partial(pack_response, policy=self._claim.policy, definition=self._definition)
         with self._trace("finish", "finish"):
             sent = self._claim.commit_response(partial(respond, fn), pack)
         return Answer(status, read_body(sent.body or b""))
+
+    def _end_reservation(self, status: int) -> None:
+        if RESERVATION in self._progress.terms:
+            reservation = Reservation(**self._progress.terms[RESERVATION])
+            if status < 400:
+                reservation.spend()
+            reservation.release_from_operation()
 
     def _begin(self, name: str, kind: StepKind) -> Step | None:
         """Return what is recorded of a step. :raises OperationChanged: the record does not fit the code."""

@@ -15,6 +15,9 @@ _TERMS = ("retention", "max_response_bytes", "body_codec")
 NAMESPACE = "namespace"
 """The term that keeps the namespace of derived keys. A worker of format 2 resumes no operation that has terms."""
 
+RESERVATION = "reservation"
+"""The term with the version that has met the request's ``If-Match``."""
+
 
 def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
     """Return the policy of the view, with the terms of the operation wherever the view has those of the settings."""
@@ -46,7 +49,7 @@ def restore_terms(operation: ResolvedPolicy, noted: Mapping[str, Any], codec: Bo
 
     :param codec: that of the view. If it is needed and unknown, no body is stored, because it may be a secret.
     """
-    terms = {name: value for name, value in noted.items() if name != NAMESPACE}
+    terms = {name: value for name, value in noted.items() if name not in (NAMESPACE, RESERVATION)}
     if "retention" in terms:
         terms["retention"] = min(timedelta(seconds=terms["retention"]), current().MAX_RETENTION)
     if "body_codec" in terms:

@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 from django.db import connection, transaction
 from django.db.models import F
-from django.utils import timezone
 from rest_framework.decorators import action
 from rest_framework.response import Response
 
@@ -20,6 +19,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
+from django_idempotency.testing.operations import let_time_pass
 from tests.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
 from tests.support.versioned import make_model, serializer_of, serve_model
@@ -287,8 +287,9 @@ class TestPaymentWithATag:
         def serve_payment(charge):
             @operation("tests.pay", downstream_takes_keys=True)
             def pay(op):
-                op.call("charge", charge)
-                return op.finish(lambda: model.objects.update(note="paid"))
+                is_paid = op.call("charge", charge) != "declined"
+                unchanged = model.objects.filter(version=1)
+                return op.finish(lambda: unchanged.update(note="paid"), status=201 if is_paid else 402)
 
             policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
             send = serve_model(model, ship=action_that(lambda *_: pay()), idempotency_policy=policy)
@@ -297,17 +298,49 @@ class TestPaymentWithATag:
         return serve_payment
 
     @pytest.mark.parametrize("by_sweeper", [False, True])
-    def test_the_tag_of_an_interrupted_payment_is_spent(self, serve_payment, by_sweeper):
+    def test_the_tag_of_an_interrupted_payment_is_spent(self, model, serve_payment, by_sweeper):
         charge = Mock(side_effect=[TimeoutError, "paid"])
         pay = serve_payment(charge)
         assert [pay(key=key).status_code for key in "ab"] == [503, 412]
-        IdempotencyKey.objects.update(lease_expires_at=timezone.now() - timedelta(hours=1))
+        let_time_pass("default", timedelta(hours=1))
+        assert pay(key="b").status_code == 412
         if by_sweeper:
             assert [each.outcome for each in sweep("default", limit=9)] == ["finished"]
         assert [pay(key=key).status_code for key in "ab"] == [201, 412]
         assert len({call.args for call in charge.mock_calls}) == 1
+        assert stored(model) == ("old", "paid", 2)
+        assert not IdempotencyKey.objects.filter(state="in_flight").exists()
+
+    def test_the_tag_of_a_declined_payment_passes_again(self, serve_payment):
+        pay = serve_payment(Mock(side_effect=["declined", "paid"]))
+        assert [pay(key=key).status_code for key in "abc"] == [402, 201, 412]
 
     def test_a_second_payment_is_refused_while_the_first_is_at_the_bank(self, serve_payment):
         statuses = []
         pay = serve_payment(lambda key: statuses.append(send_meanwhile(pay, key="b")))
         assert (pay(key="a").status_code, statuses) == (201, [412])
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+def test_update_in_an_action_does_not_overwrite_a_change_after_the_check(model, serve_model):
+    def update_late(view, order):
+        model.objects.update(name="rival", version=2)
+        return view.partial_update(view.request)
+
+    assert serve_model(model, ship=action_that(update_late))("post", "1/ship", if_match='"1"').status_code == 412
+    assert stored(model) == ("rival", "old", 2)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+def test_an_action_that_rolls_back_its_check_is_checked_again(model, serve_model):
+    @action(detail=True, methods=["post"])
+    def ship(view, request, pk):
+        with transaction.atomic():
+            view.get_object()
+            transaction.set_rollback(True)
+        model.objects.update(version=2)
+        return Response(view.get_object().save())
+
+    assert serve_model(model, ship=ship)("post", "1/ship", if_match='"1"').status_code == 412
