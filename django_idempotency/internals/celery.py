@@ -25,9 +25,9 @@ class HookedTask(DjangoTask):  # type: ignore[misc]
             raise TypeError(f'The annotation "@run" would remove @once from {cls.name}. Annotate "@__call__" instead.')
         super().add_around(attr, around)
 
-    def signature_from_request(self, *args: Any, of_wait: dict[str, Any] | None = None, **options: Any) -> Any:
-        """:param of_wait: options that count, whatever Celery or the backoff of a base class has chosen."""
-        return super().signature_from_request(*args, **options | (of_wait or {}))
+    def signature_from_request(self, *args: Any, forced_options: dict[str, Any] | None = None, **options: Any) -> Any:
+        """:param forced_options: options that count, whatever Celery or the backoff of a base class has chosen."""
+        return super().signature_from_request(*args, **options | (forced_options or {}))
 
 
 def retry_uncounted(task: HookedTask, retry: Callable[..., Any], **options: Any) -> Any:
@@ -35,7 +35,7 @@ def retry_uncounted(task: HookedTask, retry: Callable[..., Any], **options: Any)
     retries = task.request.retries
     task.request.retries = -1  # Celery adds one, and compares the sum with max_retries.
     try:
-        return retry(**options, of_wait=hiding_options(task) | {"retries": retries})
+        return retry(**options, forced_options=hiding_options(task) | {"retries": retries})
     finally:
         task.request.retries = retries
 

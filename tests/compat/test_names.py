@@ -152,7 +152,7 @@ def test_signatures_are_found_in_records_and_counts(settings):
 
 def test_a_number_as_the_first_argument_of_the_sweep_task_is_its_limit():
     with (
-        patch("django_idempotency.celery_tasks.sweep_in_task", return_value={}) as sweep,
+        patch("django_idempotency.celery_tasks.periodic.sweep_in_task", return_value={}) as sweep,
         pytest.deprecated_call(match="limit="),
     ):
         tasks.sweep.run(5)

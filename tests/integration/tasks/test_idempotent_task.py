@@ -74,7 +74,7 @@ def worker():
 
 @pytest.fixture
 def sleep():
-    with patch.object(celery_tasks, "time") as clock:
+    with patch.object(celery_tasks.idempotent_task, "time") as clock:
         yield clock.sleep
 
 
@@ -673,6 +673,7 @@ def test_without_celery_the_module_can_be_imported_and_its_names_tell_of_the_ext
     """Other queues import the module ``tasks`` of each installed app."""
     monkeypatch.setitem(sys.modules, missing, None)
     monkeypatch.delitem(sys.modules, "django_idempotency.celery_tasks")
+    monkeypatch.delitem(sys.modules, "django_idempotency.celery_tasks.idempotent_task")
     monkeypatch.delitem(sys.modules, "django_idempotency.internals.celery")
     spec = find_spec("django_idempotency.tasks")
     module = module_from_spec(spec)

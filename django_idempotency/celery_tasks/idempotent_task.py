@@ -1,57 +1,38 @@
-"""Celery tasks: a base class for the tasks of a project, and the periodic tasks of this package.
-
-They need the extra ``celery``. A message is acknowledged only when its work is done, so a killed task runs again. That
-is safe: a key protects the tasks of a project, and those of this package can be repeated at any time.
-"""
+"""The base class for the Celery tasks of a project."""
 
 from __future__ import annotations
 
-import logging
 import time
 from asyncio import CancelledError
-from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
 from inspect import isfunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from celery import Task, shared_task
+from celery import Task
 from celery.exceptions import Reject, Retry
-from celery.signals import worker_process_shutdown
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
 
-from .claims.claim import find_current_claim
-from .claims.claiming import outage_reported
-from .conf import current
-from .core.arguments import signature_of
-from .core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
-from .core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
-from .internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
-from .internals.django.db import find_blocks
-from .monitoring import counting
-from .operations.answers import Answer, Declined, result_of
-from .recovery import sweeping
-from .recovery.in_celery import sweep_in_task
-from .retention import coverage, pruning
-from .schedules import SOFT_SHARE
-from .storage import store_for
-from .storage.connecting import closed_again, drop_if_broken
-from .storage.schema import advise_if_missing
+from ..claims.claim import find_current_claim
+from ..claims.claiming import outage_reported
+from ..conf import current
+from ..core.arguments import signature_of
+from ..core.errors import IdempotencyError, LeaseLost, SilentTooLong
+from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
+from ..internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
+from ..internals.django.db import find_blocks
+from ..operations.answers import Answer, Declined, result_of
+from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-logger = logging.getLogger("django_idempotency")
 
 _Result = TypeVar("_Result")
-
-# The processes of a worker end without atexit. With one task for each, no sweep would ever be counted.
-worker_process_shutdown.connect(counting.close)
 
 
 class IdempotentTask(HookedTask):
@@ -132,7 +113,7 @@ class IdempotentTask(HookedTask):
 
         :raises MaxRetriesExceededError: the task has lost its lease too often.
         """
-        runs: int = self.request.get(_CUT_OFF, 0) + 1
+        runs: int = self.request.get(CUT_OFF, 0) + 1
         if isinstance(error, SilentTooLong):
             return runs < MOST_CUT_OFF_RUNS and (self.max_retries is None or runs <= self.max_retries)
         if isinstance(error, LeaseLost) and runs >= MOST_CUT_OFF_RUNS:
@@ -188,30 +169,23 @@ class IdempotentTask(HookedTask):
             raise sent  # A second message would double them each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
-        # Datadog and Sentry replace request.headers by their own.
-        pauses = {name: value for name, value in vars(self.request).items() if name in (_WAITED, _PAUSED, _CUT_OFF)}
-        headers = {**(self.request.headers or {}), **pauses, **(options.pop("headers", None) or {})}
-        headers = {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
-        if isinstance(exc, SilentTooLong | LeaseLost):
-            headers[_CUT_OFF] = headers.get(_CUT_OFF, 0) + 1
-        header = _WAITED if isinstance(exc, IdempotencyError) else _PAUSED
-        waited = headers.pop(header, 0.0)
+        limits = Limits(
+            give_up_after=self.give_up_after.total_seconds(),
+            lease=self._find_policy().lease.total_seconds(),
+            longest_pause=self._find_longest_pause(),
+            has_max_retries=options.get("max_retries", self.max_retries) is not None,
+        )
+        headers = self._collect_headers(options.pop("headers", None) or {})
+        retry = decide_retry(headers, exc, self._find_pause(options), limits)
+        if retry is None:
+            raise self.MaxRetriesExceededError(
+                f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
+            ) from exc
         if isinstance(exc, IdempotencyError):
-            # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
-            # Quorum queues refuse less than a second.
-            options["countdown"] = max(1.0, options["countdown"], min(waited / 4, self._find_longest_pause()))
-            options["of_wait"]["countdown"] = options["countdown"]
-        else:
-            headers.pop(_WAITED, None)  # The function has run, so that wait is over.
-        # Otherwise, the project limits these retries by their number.
-        if isinstance(exc, IdempotencyError) or options.get("max_retries", self.max_retries) is None:
-            if waited > self.give_up_after.total_seconds() and not self._is_awaiting_lease(exc, waited):
-                raise self.MaxRetriesExceededError(
-                    f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
-                ) from exc
-            headers[header] = waited + self._find_pause(options)
+            options["countdown"] = retry.pause
+            options["forced_options"]["countdown"] = retry.pause  # The backoff of a base class must not replace it.
         try:
-            unraised = super().retry(*args, exc=exc, headers=headers, **options)
+            unraised = super().retry(*args, exc=exc, headers=retry.headers, **options)
         except Retry as sent:
             if not self.request.called_directly:
                 setattr(self.request, _SENT, sent)
@@ -225,9 +199,11 @@ class IdempotentTask(HookedTask):
         """Return the policy of the function, or that of the settings if the class has no function."""
         return current().resolve(getattr(type(self).run, "once_policy", IdempotencyPolicy()))
 
-    def _is_awaiting_lease(self, exc: Exception | None, waited: float) -> bool:
-        """Return ``True`` if the task may not give up yet, because the lease of a killed worker may still run."""
-        return isinstance(exc, InProgress) and waited < self._find_policy().lease.total_seconds()
+    def _collect_headers(self, given: dict[str, Any]) -> dict[str, Any]:
+        # Datadog and Sentry replace request.headers by their own, but a worker also makes each header an attribute.
+        counters = {name: value for name, value in vars(self.request).items() if name in COUNTERS}
+        headers = {**(self.request.headers or {}), **counters, **given}
+        return {name: value for name, value in headers.items() if not name.startswith(_DEAD_LETTERED)}
 
     def _find_longest_pause(self) -> float:
         longest = min(_LONGEST_PAUSE, self._find_policy().longest_pause)
@@ -270,113 +246,5 @@ _SENT = "idempotency_retry"
 _KEPT_BACK = "idempotency_send"
 """The attribute of a task's request with the function that sends the message of its retry."""
 
-_WAITED = "idempotency_waited"
-"""The message header with the seconds that the task has waited for its key, without the time in a full queue."""
-
-_PAUSED = "idempotency_paused"
-"""The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
-
-_CUT_OFF = "idempotency_cut_off"
-"""The header with the number of runs that a limit of this package has cut off."""
-
 _LONGEST_PAUSE = 600.0
 """Seconds between two retries of a task that waits for its key."""
-
-
-def _fit_soft_limit(task: Any, app: Any) -> None:
-    """Put the soft time limit below the hard one. Celery calls this after it has applied the project's annotations."""
-    super(task, task).on_bound(app)
-    if task.time_limit and not 0 < (task.soft_time_limit or 0) < task.time_limit:
-        task.soft_time_limit = task.time_limit * SOFT_SHARE
-
-
-_OPTIONS: dict[str, Any] = {
-    "ignore_result": True,
-    "acks_late": True,
-    "reject_on_worker_lost": True,
-    # An operation that hangs must not keep its worker. The next task does the rest.
-    "time_limit": 20 * 60,
-    # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
-    "soft_time_limit": 0,
-    "on_bound": classmethod(_fit_soft_limit),
-}
-
-
-# The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
-# takes up another claim, and may hang in another process.
-@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
-def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
-    """Resolve stale claims and send staged tasks for about a minute. With a backlog, it starts further tasks.
-
-    :param database: one of DATABASES. None: all of them, one after the other.
-    :param limit: the most claims to resolve on each database. In a worker, the default sets no limit. With another
-        value, the task works alone.
-    :returns: how many claims and tasks had each outcome, by database.
-    :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
-    """
-    if isinstance(database, int):
-        from .compat.deprecation import warn
-
-        warn("The limit as the first argument of sweep", "limit=...")
-        database, limit = None, database
-    databases = 1 if database else len(current().DATABASES)
-    seconds = sweeping.START_NO_MORE_AFTER / databases
-    return _on_each(database, lambda alias: dict(sweep_in_task(sweep, alias, limit=limit, seconds=seconds)))
-
-
-@shared_task(name="django_idempotency.tasks.make_partitions", **_OPTIONS)
-def make_partitions(database: str | None = None) -> dict[str, int]:
-    """Create partitions ahead, on each database that has partitions.
-
-    :param database: one of DATABASES. None: all of them, one after the other.
-    :returns: how many were created, by database.
-    :raises RuntimeError: this failed on one of the databases. The others have their partitions.
-    """
-
-    def make(alias: str) -> int | None:
-        if not store_for(alias).partitioned:
-            return None
-        return len(coverage.make_ahead(alias).intervals)
-
-    return {alias: made for alias, made in _on_each(database, make).items() if made is not None}
-
-
-@shared_task(name="django_idempotency.tasks.prune", **_OPTIONS)
-def prune(database: str | None = None) -> dict[str, dict[str, int]]:
-    """Remove expired records. If the task is killed, the next one goes on.
-
-    :param database: one of DATABASES. None: all of them, one after the other.
-    :returns: by database, how many partitions had each outcome, or how many rows were deleted where there are no
-        partitions. Nothing if another pruner is at work.
-    :raises RuntimeError: pruning failed on one of the databases. The others were pruned.
-    """
-
-    def prune_one(alias: str) -> dict[str, int]:
-        counted: Counter[str] = Counter()
-        with suppress(pruning.AnotherPruner):
-            for pruned in pruning.prune(alias):
-                counted[pruned.outcome.value] += 1 if pruned.partition else pruned.rows
-        return dict(counted)
-
-    return _on_each(database, prune_one)
-
-
-def _on_each(database: str | None, act: Callable[[str], _Result]) -> dict[str, _Result]:
-    known: tuple[str, ...] = current().DATABASES
-    if database is not None and database not in known:
-        raise ValueError(
-            f"{database!r} is not in IDEMPOTENCY['DATABASES']: {known}. Look at beat_schedule(databases=...)."
-        )
-    results, failed = {}, []
-    for alias in known if database is None else (database,):
-        try:
-            with closed_again(connections[alias]):
-                results[alias] = act(alias)
-        except Exception as error:
-            advice = advise_if_missing(error, alias)
-            logger.exception("The task failed on %r.%s", alias, advice)
-            failed.append(alias)
-            drop_if_broken(connections[alias])
-    if failed:
-        raise RuntimeError(f"The task failed on {', '.join(failed)}; the log has the reason.")
-    return results

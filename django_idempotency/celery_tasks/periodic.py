@@ -1,0 +1,133 @@
+"""The periodic tasks. Each can be repeated at any time, so its message is acknowledged only when its work is done."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from celery import shared_task
+from celery.signals import worker_process_shutdown
+from django.db import connections
+
+from ..conf import current
+from ..monitoring import counting
+from ..recovery import sweeping
+from ..recovery.in_celery import sweep_in_task
+from ..retention import coverage, pruning
+from ..schedules import SOFT_SHARE
+from ..storage import store_for
+from ..storage.connecting import closed_again, drop_if_broken
+from ..storage.schema import advise_if_missing
+
+logger = logging.getLogger("django_idempotency")
+
+_Result = TypeVar("_Result")
+
+# The processes of a worker end without atexit. With one task for each, no sweep would ever be counted.
+worker_process_shutdown.connect(counting.close)
+
+
+def _fit_soft_limit(cls: Any, app: Any) -> None:
+    """Put the soft time limit below the hard one. Celery calls this after it has applied the project's annotations.
+
+    It becomes a class method of each task. A base class would replace the one that the project has chosen.
+    """
+    inherited = super(cls, cls)  # Outside a class body, super() needs its arguments.
+    inherited.on_bound(app)
+    if cls.time_limit and not 0 < (cls.soft_time_limit or 0) < cls.time_limit:
+        cls.soft_time_limit = cls.time_limit * SOFT_SHARE
+
+
+_OPTIONS: dict[str, Any] = {
+    "ignore_result": True,
+    "acks_late": True,
+    "reject_on_worker_lost": True,
+    # An operation that hangs must not keep its worker. The next task does the rest.
+    "time_limit": 20 * 60,
+    # Otherwise the project's applies, which may interrupt a call of an operation that does not hang.
+    "soft_time_limit": 0,
+    "on_bound": classmethod(_fit_soft_limit),
+}
+
+
+# The last claim begins after a minute. A resolver without a time-out must not keep a process for long: the next sweep
+# takes up another claim, and may hang in another process.
+@shared_task(name="django_idempotency.tasks.sweep", **_OPTIONS | {"time_limit": 5 * 60})
+def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str, int]]:
+    """Resolve stale claims and send staged tasks for about a minute. With a backlog, it starts further tasks.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :param limit: the most claims to resolve on each database. In a worker, the default sets no limit. With another
+        value, the task works alone.
+    :returns: how many claims and tasks had each outcome, by database.
+    :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
+    """
+    if isinstance(database, int):
+        from ..compat.deprecation import warn
+
+        warn("The limit as the first argument of sweep", "limit=...")
+        database, limit = None, database
+    databases = 1 if database else len(current().DATABASES)
+    seconds = sweeping.START_NO_MORE_AFTER / databases
+    return _on_each(database, lambda alias: dict(sweep_in_task(sweep, alias, limit=limit, seconds=seconds)))
+
+
+@shared_task(name="django_idempotency.tasks.make_partitions", **_OPTIONS)
+def make_partitions(database: str | None = None) -> dict[str, int]:
+    """Create partitions ahead, on each database that has partitions.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :returns: how many were created, by database.
+    :raises RuntimeError: this failed on one of the databases. The others have their partitions.
+    """
+
+    def make(alias: str) -> int | None:
+        if not store_for(alias).partitioned:
+            return None
+        return len(coverage.make_ahead(alias).intervals)
+
+    return {alias: made for alias, made in _on_each(database, make).items() if made is not None}
+
+
+@shared_task(name="django_idempotency.tasks.prune", **_OPTIONS)
+def prune(database: str | None = None) -> dict[str, dict[str, int]]:
+    """Remove expired records. If the task is killed, the next one goes on.
+
+    :param database: one of DATABASES. None: all of them, one after the other.
+    :returns: by database, how many partitions had each outcome, or how many rows were deleted where there are no
+        partitions. Nothing if another pruner is at work.
+    :raises RuntimeError: pruning failed on one of the databases. The others were pruned.
+    """
+
+    def prune_one(alias: str) -> dict[str, int]:
+        counted: Counter[str] = Counter()
+        with suppress(pruning.AnotherPruner):
+            for pruned in pruning.prune(alias):
+                counted[pruned.outcome.value] += 1 if pruned.partition else pruned.rows
+        return dict(counted)
+
+    return _on_each(database, prune_one)
+
+
+def _on_each(database: str | None, act: Callable[[str], _Result]) -> dict[str, _Result]:
+    known: tuple[str, ...] = current().DATABASES
+    if database is not None and database not in known:
+        raise ValueError(
+            f"{database!r} is not in IDEMPOTENCY['DATABASES']: {known}. Look at beat_schedule(databases=...)."
+        )
+    results, failed = {}, []
+    for alias in known if database is None else (database,):
+        try:
+            with closed_again(connections[alias]):
+                results[alias] = act(alias)
+        except Exception as error:
+            advice = advise_if_missing(error, alias)
+            logger.exception("The task failed on %r.%s", alias, advice)
+            failed.append(alias)
+            drop_if_broken(connections[alias])
+    if failed:
+        raise RuntimeError(f"The task failed on {', '.join(failed)}; the log has the reason.")
+    return results

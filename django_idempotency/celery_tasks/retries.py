@@ -1,0 +1,69 @@
+"""When a task is retried, and when it gives up. These rules need neither Celery nor a database."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
+
+WAITED = "idempotency_waited"
+"""The message header with the seconds that the task has waited for its key, without the time in a full queue."""
+
+PAUSED = "idempotency_paused"
+"""The header with the seconds of all other pauses. A task that asks for a long one must still survive an outage."""
+
+CUT_OFF = "idempotency_cut_off"
+"""The header with the number of runs that a limit of this package has cut off."""
+
+COUNTERS = (WAITED, PAUSED, CUT_OFF)
+
+
+class Limits(NamedTuple):
+    """Times are in seconds."""
+
+    give_up_after: float
+    lease: float
+    longest_pause: float
+    has_max_retries: bool
+
+
+class NextRetry(NamedTuple):
+    pause: float
+    headers: dict[str, Any]
+
+
+def decide_retry(headers: Mapping[str, Any], error: Exception | None, pause: float, limits: Limits) -> NextRetry | None:
+    """Return the retry that follows ``error``, or None if the task gives up.
+
+    :param pause: the seconds that the error or the task has asked for.
+    """
+    if isinstance(error, IdempotencyError):
+        return _wait_for_key(dict(headers), error, pause, limits)
+    return _retry_own_error(dict(headers), pause, limits)
+
+
+def _wait_for_key(headers: dict[str, Any], error: IdempotencyError, pause: float, limits: Limits) -> NextRetry | None:
+    waited = headers.get(WAITED, 0.0)
+    # The lease of a killed worker may still run.
+    is_awaiting_lease = isinstance(error, InProgress) and waited < limits.lease
+    if waited > limits.give_up_after and not is_awaiting_lease:
+        return None
+    if isinstance(error, SilentTooLong | LeaseLost):
+        headers[CUT_OFF] = headers.get(CUT_OFF, 0) + 1
+    # Pauses grow, because the reason may not pass: a query may run into its time limit each time.
+    backoff = min(waited / 4, limits.longest_pause)
+    pause = max(pause, backoff, 1.0)  # Quorum queues refuse less than a second.
+    headers[WAITED] = waited + pause
+    return NextRetry(pause, headers)
+
+
+def _retry_own_error(headers: dict[str, Any], pause: float, limits: Limits) -> NextRetry | None:
+    headers.pop(WAITED, None)  # The function has run, so that wait is over.
+    paused = headers.pop(PAUSED, 0.0)
+    if limits.has_max_retries:  # Celery counts them.
+        return NextRetry(pause, headers)
+    if paused > limits.give_up_after:
+        return None
+    headers[PAUSED] = paused + pause
+    return NextRetry(pause, headers)
