@@ -19,10 +19,10 @@ part_lint_and_soak() {
     tox run-parallel --parallel=3 --parallel-no-spinner -e soak,lint,docs,dist
 }
 
-# protect() under real tracers, and the oldest stripe with dj-stripe. Each has one process and its own SQLite file.
+# protect() under real tracers, the oldest stripe with dj-stripe, and django-celery-beat. Each has one process on SQLite.
 part_other_packages() {
     install_project
-    tox run-parallel --parallel=2 --parallel-no-spinner -e tracers,djstripe
+    tox run-parallel --parallel=2 --parallel-no-spinner -e tracers,djstripe,beat
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.

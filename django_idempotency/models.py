@@ -151,7 +151,10 @@ class OldestInFlight(models.Model):
 
 
 class StagedTask(models.Model):
-    """A task whose effect is committed, and which its queue has not confirmed yet."""
+    """A task whose effect is committed, and which its queue has not confirmed yet.
+
+    With ``resend_after``, it stays until it has succeeded. Once it is sent, its ``due_at`` is far in the future.
+    """
 
     id = models.UUIDField(primary_key=True, editable=False)
     kind = models.CharField(max_length=16)
@@ -164,6 +167,10 @@ class StagedTask(models.Model):
     """From when on a sweeper may take it."""
     failures = models.IntegerField(default=0)
     last_error = models.TextField(default="")
+    expected_at = models.DateTimeField(null=True)
+    """From when on a worker could run its message, or its latest retry. ``None`` if it is not sent."""
+    resend_at = models.DateTimeField(null=True)
+    """When its message counts as lost. ``None`` if it is not sent, or has failed for good."""
 
     class Meta:
         db_table = "idempotency_staged_task"

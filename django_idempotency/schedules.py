@@ -1,10 +1,14 @@
-"""The schedule of this app's Celery tasks. Settings can use it, since it imports neither Django nor Celery."""
+"""The schedule of this app's Celery tasks. Settings can use it, since it reads none of them."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from datetime import timedelta
-from typing import Any
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from celery.schedules import BaseSchedule
 
 __all__ = ["beat_schedule"]
 
@@ -22,17 +26,17 @@ CONCURRENCY_HEADER = "idempotency_concurrency"
 def beat_schedule(
     *,
     databases: Collection[str] = (),
-    sweep_every: timedelta = timedelta(minutes=1),
+    sweep_every: timedelta | BaseSchedule = timedelta(minutes=1),
     sweep_concurrency: int | None = None,
-    make_partitions_every: timedelta | None = timedelta(hours=6),
-    prune_every: timedelta | None = timedelta(hours=1),
+    make_partitions_every: timedelta | BaseSchedule | None = timedelta(hours=6),
+    prune_every: timedelta | BaseSchedule | None = timedelta(hours=1),
     **options: Any,
 ) -> dict[str, dict[str, Any]]:
     """Return entries for Celery's ``beat_schedule``.
 
     :param databases: aliases that get tasks of their own, so that a server that hangs does not hold up the others.
         Name all of IDEMPOTENCY["DATABASES"]. By default, each task goes through all of them.
-    :param sweep_every: the time between sweeps.
+    :param sweep_every: the time between sweeps. Like the two other times, it may be a ``crontab``.
     :param sweep_concurrency: how many tasks may work off the stale claims of one database at once. The default is 4.
         It is 1 on SQLite, and in a pool of threads or greenlets, where more need thread-safe operations.
     :param make_partitions_every: None if the database role of the workers may not create tables.
@@ -51,14 +55,33 @@ def beat_schedule(
         if every is None:
             continue
         for alias in databases or (None,):
-            task_options = {"expires": max(every, _EXPIRE_AFTER).total_seconds(), **options}
+            task_options = _add_expiry(name, every, options)
             if name == "sweep" and sweep_concurrency is not None:
                 task_options["headers"] = {**(options.get("headers") or {}), CONCURRENCY_HEADER: sweep_concurrency}
             suffix = f"-{alias}" if alias else ""
             entries[f"idempotency-{name}{suffix}"] = {
                 "task": f"django_idempotency.tasks.{name}",
-                "schedule": every,
+                "schedule": _fix_to_clock(every),
                 "kwargs": {"database": alias},
                 "options": task_options,
             }
     return entries
+
+
+def _add_expiry(name: str, every: Any, options: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(every, timedelta):  # A crontab does not tell the time between its runs.
+        every = _EXPIRE_AFTER if name == "sweep" else timedelta(hours=6)
+    options = {"expires": max(every, _EXPIRE_AFTER).total_seconds(), **options}
+    if isinstance(options["expires"], int | float):
+        options.setdefault("expire_seconds", int(options["expires"]))  # django-celery-beat reads only this one.
+    return options
+
+
+def _fix_to_clock(every: Any) -> Any:
+    """Return a crontab for whole hours. A beat that restarts without its file begins each interval anew."""
+    for hours in (1, 2, 3, 4, 6, 8, 12, 24):
+        if every == timedelta(hours=hours) and find_spec("celery"):
+            from celery.schedules import crontab
+
+            return crontab(minute=7, hour=f"*/{hours}")  # Many other jobs start on the hour.
+    return every

@@ -1,4 +1,4 @@
-"""The page of the tasks that are not sent yet. It never shows their arguments."""
+"""The page of the tasks that are not sent yet, or have failed for good. It never shows their arguments."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from django.db.models import F
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
-from ..models import StagedTask
 from ..recovery.display import format_duration
 from ..storage.ages import span
+from ..storage.base import first_never
 from ..storage.dialects import Now
-from ..storage.staged_tasks import measure_backlog
+from ..storage.staged_tasks import measure_backlog, select_unsent
 from ..storage.transaction_state import time_limit
 from .base import KeyPages, database_of
 
@@ -23,9 +23,9 @@ class OutboxPages(KeyPages):
         if not self.has_view_permission(request):
             raise PermissionDenied
         alias = database_of(request)
-        rows = StagedTask.objects.using(alias).defer("message").annotate(age=span(Now(), F("staged_at")))
+        rows = select_unsent(alias).defer("message").annotate(age=span(Now(), F("staged_at")))
         with time_limit(alias):
             total = measure_backlog(alias).staged
             oldest = list(rows.order_by("staged_at")[:_AT_ONCE]) if total else []
-        tasks = [(row, format_duration(row.age)) for row in oldest]
+        tasks = [(row, format_duration(row.age), row.due_at >= first_never()) for row in oldest]
         return self.render(request, "outbox.html", {"title": _("Unsent tasks"), "tasks": tasks, "total": total})

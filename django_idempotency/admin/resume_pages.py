@@ -60,13 +60,15 @@ class ResumePages(KeyPages):
         return self._ask_to_resume(request, keys, ResumeForm())
 
     def resume(self, request: HttpRequest) -> HttpResponse:
-        """Carry out the confirmed action. The query string has the filters of the list."""
+        """Ask for a confirmation, or carry out the action. The query string has the filters of the list."""
         if not self.has_resume_permission(request):
             raise PermissionDenied
         back = HttpResponseRedirect(self._keep_filters(request, "changelist"))
-        if request.method != "POST" or lists_sealed(request):
+        if lists_sealed(request):
             return back
         keys = self._find_selected(request)
+        if request.method != "POST":
+            return self._ask_to_resume(request, keys, ResumeForm())
         form = ResumeForm(request.POST)
         if not form.is_valid():
             return self._ask_to_resume(request, keys, form)
@@ -135,6 +137,8 @@ class ResumePages(KeyPages):
 
 
 def _selects_all(request: HttpRequest) -> bool:
+    if request.method != "POST":  # A link of the dashboard.
+        return True
     return bool(forms.BooleanField(required=False).clean(request.POST.get(SELECT_ALL)))
 
 

@@ -12,7 +12,7 @@ from inspect import isfunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task
-from celery.exceptions import Reject, Retry
+from celery.exceptions import Ignore, Reject, Retry
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
@@ -26,6 +26,7 @@ from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
+from .reports import is_needless_copy
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
@@ -52,10 +53,17 @@ class IdempotentTask(HookedTask):
     one lease. If ``max_retries`` is not set, retries for other errors also stop once their delays add up to this
     time."""
 
+    resend_after: timedelta | None = None
+    """If it is set, a staged task keeps its row until it has succeeded. The sweeper sends it again if no worker has
+    reported on it for so long, and then less and less often."""
+
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         if isinstance(cls.give_up_after, int | float):
             raise TypeError(f"give_up_after of the task {cls.name} must be a timedelta, not {cls.give_up_after!r}.")
+        is_duration = isinstance(cls.resend_after, timedelta) and cls.resend_after > timedelta(0)
+        if cls.resend_after is not None and not is_duration:
+            raise TypeError(f"resend_after of {cls.name} must be a positive timedelta, not {cls.resend_after!r}.")
         # The default above replaces that of Celery, but not that of a base class of the project.
         for base in cls.__mro__:
             if "max_retries" in vars(base) and base not in (IdempotentTask, Task):
@@ -95,6 +103,8 @@ class IdempotentTask(HookedTask):
         may_send = is_outermost or not _is_in_transaction()
         try:
             with outage_reported():  # A base class or a decorator may look up the tenant.
+                if is_outermost and is_needless_copy(self.request):
+                    raise Ignore
                 return run()
         except IdempotencyError as error:
             if not may_send or not self._may_wait(error):
@@ -195,6 +205,12 @@ class IdempotentTask(HookedTask):
         setattr(self.request, _SENT, unraised)  # with throw=False
         return unraised
 
+    def find_resend_limits(self) -> tuple[float, float]:
+        """Return the seconds until the first copy of a message, and those after which no copy is safe any more."""
+        longest_wait = self._find_policy().longest_pause
+        wanted = self.resend_after or timedelta.max
+        return min(wanted.total_seconds(), longest_wait / 2), longest_wait
+
     def _find_policy(self) -> ResolvedPolicy:
         """Return the policy of the function, or that of the settings if the class has no function."""
         return current().resolve(getattr(type(self).run, "once_policy", IdempotencyPolicy()))
@@ -218,7 +234,9 @@ class IdempotentTask(HookedTask):
             pause = (maybe_make_aware(maybe_iso8601(eta)) - self.app.now()).total_seconds()
         elif pause is None:
             pause = self.default_retry_delay
-        return float(pause) if pause and pause > 0 else 1.0
+        if isinstance(pause, int | float) and pause > 0:  # Celery itself refuses a text.
+            return float(pause)
+        return 1.0
 
 
 def _unwrap(result: Any) -> Any:

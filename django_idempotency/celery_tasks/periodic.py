@@ -9,13 +9,13 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from celery import shared_task
-from celery.signals import worker_process_shutdown
+from celery.signals import worker_process_shutdown, worker_shutting_down
 from django.db import connections
 
 from ..conf import current
 from ..monitoring import counting
 from ..recovery import sweeping
-from ..recovery.in_celery import sweep_in_task
+from ..recovery.in_celery import find_time_limit, note_shutdown, sweep_in_task
 from ..retention import coverage, pruning
 from ..schedules import SOFT_SHARE
 from ..storage import store_for
@@ -28,6 +28,7 @@ _Result = TypeVar("_Result")
 
 # The processes of a worker end without atexit. With one task for each, no sweep would ever be counted.
 worker_process_shutdown.connect(counting.close)
+worker_shutting_down.connect(note_shutdown)
 
 
 def _fit_soft_limit(cls: Any, app: Any) -> None:
@@ -35,7 +36,7 @@ def _fit_soft_limit(cls: Any, app: Any) -> None:
 
     It becomes a class method of each task. A base class would replace the one that the project has chosen.
     """
-    inherited = super(cls, cls)  # Outside a class body, super() needs its arguments.
+    inherited: Any = super(cls, cls)  # Outside a class body, super() needs its arguments.
     inherited.on_bound(app)
     if cls.time_limit and not 0 < (cls.soft_time_limit or 0) < cls.time_limit:
         cls.soft_time_limit = cls.time_limit * SOFT_SHARE
@@ -72,7 +73,15 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
         database, limit = None, database
     databases = 1 if database else len(current().DATABASES)
     seconds = sweeping.START_NO_MORE_AFTER / databases
-    return _on_each(database, lambda alias: dict(sweep_in_task(sweep, alias, limit=limit, seconds=seconds)))
+    time_limit = find_time_limit(sweep)
+
+    def sweep_one(alias: str) -> dict[str, int]:
+        counted = sweep_in_task(sweep, alias, limit=limit, seconds=seconds, time_limit=time_limit)
+        if counted:
+            time_limit.has_worked = True
+        return dict(counted)
+
+    return _on_each(database, sweep_one)
 
 
 @shared_task(name="django_idempotency.tasks.make_partitions", **_OPTIONS)

@@ -31,7 +31,8 @@ from ..storage.ages import claims_by_id, needs_review, span, stale_for
 from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.staged_tasks import measure_backlog
+from ..storage.sent_tasks import find_overdue_names
+from ..storage.staged_tasks import is_readable, measure_backlog
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
 from .ids import build_message, short_id
@@ -121,22 +122,39 @@ def _copy_as(level: type[Error | CheckWarning], message: CheckMessage) -> CheckM
 
 
 def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[CheckMessage]:
-    how = f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}."
-    if number:
-        yield build_message(
-            "W050",
-            f"{number_of(number, 'claim')} on {alias!r} should have been swept, the first one {in_words(longest)} ago.",
-            f"{how} If a sweeper runs, its log says why it does not get through.",
+    is_counted = current().COUNTS
+    try:
+        ago = history.last_sweep(alias)
+    except history.CountsUnavailable:
+        ago = None
+        is_counted = False
+    is_sweeping = ago is not None and ago <= _NO_SWEEP
+    if is_sweeping:
+        hint = (
+            "A sweeper runs, but does not keep up. Its log says why. Raise sweep --concurrency, or sweep_concurrency "
+            "of beat_schedule(). If other Celery tasks hold it up, give it workers of its own with queue=."
         )
-    # Only operations need a sweeper: the next request under a key takes over any other claim.
-    elif current().COUNTS and load_operations():
-        try:
-            ago = history.last_sweep(alias)
-        except history.CountsUnavailable:
-            return
-        if ago is None or ago > _NO_SWEEP:
-            since = "No sweep is known" if ago is None else f"The last sweep was {in_words(ago)} ago"
-            yield build_message("W050", f"{since} on {alias!r}, and this project has operations.", how)
+    else:
+        hint = (
+            f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}. "
+            "Behind a long Celery queue, sweeps expire: give them workers of their own with beat_schedule(queue=...)."
+        )
+    if number:
+        claims = number_of(number, "claim")
+        message = f"{claims} on {alias!r} should have been swept, the first one {in_words(longest)} ago."
+        yield build_message("W050", message, hint)
+    elif is_counted and not is_sweeping and (work := _find_work_for_sweeper(alias)):
+        since = "No sweep is known" if ago is None else f"The last sweep was {in_words(ago)} ago"
+        yield build_message("W050", f"{since} on {alias!r}, and this project has {work}.", hint)
+
+
+def _find_work_for_sweeper(alias: str) -> str | None:
+    """Other claims need none: the next request under their key takes them over."""
+    if load_operations():
+        return "operations"
+    if is_readable(alias) and find_overdue_names(alias):
+        return "tasks that may have to be sent again"
+    return None
 
 
 class TroubledKeys(NamedTuple):

@@ -79,6 +79,13 @@ class LostConnection(LoggableError):
         super().__init__("the connection to the database was lost between two steps")
 
 
+class OutOfTime(LoggableError):
+    hold_cause = Cause.WORKER_GONE
+
+    def __init__(self) -> None:
+        super().__init__("the sweep had to end before the next call, which is left to a later one")
+
+
 class LostPhases(NeedsReview):
     hold_cause = Cause.DATABASE
     names_step = True

@@ -100,6 +100,9 @@ class PhasedClaim(CommittedClaim):
     taken_over: Record | None = None
     """The record as it was when this attempt took it over."""
 
+    begin_call: Callable[[float], bool] | None = None
+    """A sweeper's hook. It gets the time-out of each call, and returns False if no time is left for it."""
+
     _driver: Any = None
     """The connection of the driver when the view began."""
 

@@ -70,6 +70,9 @@ class RequestOutcome(str, Enum):
     HELD = "held"
     """Its outcome is unknown. A sweeper or a person finds out."""
 
+    GIVEN_UP = "given_up"
+    """A call counted as declined, because no attempt was executed within ``give_up_after``."""
+
     SWEPT_RELEASED = "swept_released"
     """A sweeper found that nothing had happened, and released the key."""
 

@@ -31,7 +31,14 @@ from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
 from ..monitoring.incident import UnfinishedGroup, group_unfinished
 from ..monitoring.trend import PERIOD, Trend, find_trend
 from ..recovery.display import format_duration
-from ..recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
+from ..recovery.incident_texts import (
+    count_waiting,
+    describe_group,
+    describe_trend,
+    name_columns,
+    write_headlines,
+    write_notices,
+)
 from ..storage.connecting import drop_if_broken
 from . import reports
 from .reports import Options, Output
@@ -52,6 +59,7 @@ class StatusReport(reports.DatabaseReport):
     signs: Sequence[Sign] = ()
     unfinished: Sequence[UnfinishedGroup] = ()
     trend: Trend | None = None
+    notices: Sequence[str] = ()
 
     def document(self) -> dict[str, Any]:
         return vars(self) | {
@@ -92,6 +100,7 @@ def _inspect(report: StatusReport) -> None:
         report.last_sweep = history.last_sweep(alias)
     report.signs = find_signs(alias)
     report.unfinished = group_unfinished(alias)
+    report.notices = write_notices(alias, report.unfinished)
     readings = history.read_waiting(alias, since=PERIOD)
     report.trend = find_trend(readings, count_waiting(report.unfinished), now=time.time())
 
@@ -118,13 +127,19 @@ def _describe(report: StatusReport) -> Iterator[str]:
     for sign in report.signs:
         yield f"  {sign.endpoint}: {sign.observation}."
         yield f"    {sign.advice}"
-    if report.error is None and not report.faults:
-        if count_waiting(report.unfinished):
-            yield "  nothing has to be done yet: retries and sweepers take up the keys that wait"
-        else:
-            yield "  nothing has to be done"
-        if not current().COUNTS:
-            yield "  COUNTS is off, so endpoints that keep failing are not noticed"
+    for notice in report.notices:
+        yield f"  {notice}"
+    if not (report.error or report.faults or report.notices):
+        yield from _describe_health(report)
+
+
+def _describe_health(report: StatusReport) -> Iterator[str]:
+    if count_waiting(report.unfinished):
+        yield "  nothing has to be done yet: retries and sweepers take up the keys that wait"
+    else:
+        yield "  nothing has to be done"
+    if not current().COUNTS:
+        yield "  COUNTS is off, so endpoints that keep failing are not noticed"
 
 
 def _describe_unfinished(report: StatusReport) -> Iterator[str]:

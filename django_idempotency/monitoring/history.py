@@ -102,6 +102,17 @@ def totals(*, since: timedelta) -> dict[str, dict[str, int]]:
     return dict(found)
 
 
+def count_given_up(alias: str, *, since: timedelta) -> int:
+    """Return how many calls were given up, on all databases.
+
+    :raises CountsUnavailable: the counts are on another database than ``alias``, which does not answer.
+    """
+    first = as_stored(datetime.now(timezone.utc) - since, current().DATABASES[0])
+    rows = _counts().filter(minute__gt=first, outcome=RequestOutcome.GIVEN_UP.value)
+    with reading_counts(alias):
+        return int(rows.aggregate(n=Sum("n", default=0))["n"])
+
+
 def last_sweep(alias: str) -> timedelta | None:
     """Return how long ago a sweep of ``alias`` began, to the minute. None if no sweep was counted.
 

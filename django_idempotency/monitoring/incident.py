@@ -8,15 +8,18 @@ from typing import Any
 
 from django.db import connections
 from django.db.models import Count, Min, Q
+from django.db.models.lookups import Exact, LessThanOrEqual
 
 from ..core.causes import Cause
 from ..discovery.operations import load_operations
 from ..storage import store_for
 from ..storage.ages import is_stale, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys
-from ..storage.dialects import InDoubtSince, Now
+from ..storage.dialects import InDoubtSince, Now, TurnedAwaySince
 from ..storage.transaction_state import time_limit
 from .history import age_of_oldest, is_waiting
+
+_SOON = 300.0
 
 
 @dataclass(frozen=True)
@@ -36,10 +39,13 @@ class UnfinishedGroup:
     oldest_waiting: timedelta | None
     resend_left: timedelta | None
     """The time until the first call can no longer be sent again, or less than zero. None if time does not decide."""
+    given_up_soon: int = 0
+    """How many will be declined within five minutes, unless their system executes an attempt."""
 
 
 def group_unfinished(alias: str) -> list[UnfinishedGroup]:
     """Return the groups, the largest first. This reads each unfinished key once."""
+    now = store_for(alias).now()
     groups = unfinished_keys(alias).values("operation", system=system_of_claim(), cause=cause_of_claim())
     measured = groups.annotate(
         total=Count("*"),
@@ -48,14 +54,24 @@ def group_unfinished(alias: str) -> list[UnfinishedGroup]:
         needs_review=Count("pk", filter=needs_review()),
         oldest=age_of_oldest(),
         oldest_waiting=span(Now(), Min("claimed_at", filter=is_waiting())),
+        given_up_soon=Count("pk", filter=_is_given_up_by(now + _SOON)),
         first_sent=Min(InDoubtSince("steps")),
     )
     with time_limit(alias):
         _avoid_sorting(alias)
         rows = list(measured)
-    now = store_for(alias).now()
     found = [_build_group(row, now) for row in rows]
     return sorted(found, key=lambda group: (-group.total, group.operation, group.system, group.cause))
+
+
+def _is_given_up_by(moment: float) -> Q:
+    is_near = Q(pk__in=[])
+    for operation, definition in load_operations().items():
+        for system, options in definition.systems.items():
+            is_old = LessThanOrEqual(TurnedAwaySince("steps"), moment - options.give_up_after.total_seconds())
+            is_near |= Q(operation=operation) & Q(is_old) & Q(Exact(system_of_claim(), system or ""))
+    # Such a claim has no stale_after, which is much faster to test.
+    return Q(stale_after=0) & ~needs_review() & is_near
 
 
 def _avoid_sorting(alias: str) -> None:

@@ -72,6 +72,7 @@ _GROUP_GAUGES = {
     "unfinished_waiting": _GroupGauge("waiting", sum, "Keys that are held or stale, and need no review."),
     "unfinished_due": _GroupGauge("due", sum, "Keys that a sweeper could take over now."),
     "unfinished_needs_review": _GroupGauge("needs_review", sum, "Keys that only a person can decide."),
+    "unfinished_given_up_soon": _GroupGauge("given_up_soon", sum, "Keys that may be declined within five minutes."),
     "unfinished_oldest_seconds": _GroupGauge("oldest", max, "Age of the oldest unfinished key."),
     "unfinished_resend_seconds": _GroupGauge("resend_left", min, "Time until the first call cannot be sent again."),
 }

@@ -15,10 +15,13 @@ from ..core.errors import OutcomeUnknown
 from ..core.open_calls import find_backoff, time_until_given_up
 from ..core.operations import CallOptions
 from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
+from ..core.request_outcomes import RequestOutcome
+from ..core.scope import endpoint_of
 from ..core.values.codec import as_stored
 from ..core.values.documents import NotStorable
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
+from ..signals import report
 from ..storage.transaction_state import is_autocommit_off
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
 
@@ -31,7 +34,7 @@ def attempt_call(
     :raises OutcomeUnknown: it has no answer yet.
     """
     if time_until_given_up(options, call, now=now) <= 0:
-        return claim.record_call(call.with_answer(call.result, declined=True), progress)
+        return _give_up(claim, progress, call)
 
     call = replace(call, result=None, sends=call.sends + 1, started_at=call.started_at or now)
     hit_failpoint("before_call_started", call.name)
@@ -55,6 +58,13 @@ def attempt_call(
     except Exception as error:  # noqa: BLE001 - after any error, only the other system knows the outcome
         return _leave_in_doubt(claim, call, error)
     return _record(claim, progress, call, outcome)
+
+
+def _give_up(claim: PhasedClaim, progress: Progress, call: Step) -> Step:
+    recorded = claim.record_call(call.with_answer(call.result, declined=True), progress)
+    if recorded.declined:  # An answer from outside may have come first.
+        report(RequestOutcome.GIVEN_UP, endpoint_of(claim.row.scope), record_id=claim.row.id, using=claim.store.alias)
+    return recorded
 
 
 def _leave_in_doubt(claim: PhasedClaim, call: Step, error: Exception) -> Step:

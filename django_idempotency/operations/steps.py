@@ -15,7 +15,7 @@ from functools import partial
 from inspect import iscoroutine
 from typing import Any
 
-from ..claims.hold_reasons import MisusedOperation, UndecidableCall, name_step
+from ..claims.hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
 from ..claims.phased import PhasedClaim
 from ..claims.reservations import Reservation
 from ..core.derivation import derive_key
@@ -186,6 +186,8 @@ class Op:
             refusal = refuse_resend(call, options)
             # Outside a reversal, a resolver may still find out what became of the call.
             raise self._insist_on(refusal) if self._compensating else refusal
+        if self._claim.begin_call and not self._claim.begin_call(options.timeout.total_seconds()):
+            raise self._insist_on(OutOfTime())
         self._options, self._sending = options, call.name
         try:
             return attempt_call(self._claim, self._progress, call, fn, options=options, now=now)

@@ -6,6 +6,7 @@ So routers and receivers of signals run in the request, whose trace, user or ten
 from __future__ import annotations
 
 import time
+from datetime import datetime
 from typing import Any
 
 from kombu import serialization
@@ -15,6 +16,8 @@ from .errors import Unroutable
 
 Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
+
+COPY_HEADER = "idempotency_copy"
 
 
 def may_capture_before_commit(task: Any) -> bool:
@@ -62,6 +65,27 @@ def publish(producer: Any, publication: Publication, timeout: float) -> None:
     if arguments["mandatory"] and celery.redis_would_drop(producer, arguments["exchange"], arguments["routing_key"]):
         raise Unroutable
     producer.publish(**arguments)
+
+
+def mark_as_copy(publication: Publication) -> Publication:
+    return publication | {"headers": {**publication["headers"], COPY_HEADER: True}}
+
+
+def find_countdown(publication: Publication) -> float:
+    """Return the seconds until a worker may run the task."""
+    eta = publication["headers"].get("eta")
+    if not eta:
+        return 0.0
+    return max(0.0, datetime.fromisoformat(eta).timestamp() - time.time())
+
+
+def is_queue_empty(producer: Any, publication: Publication) -> bool:
+    """Return ``False`` also if the message names no queue."""
+    for entity in publication["declare"]:
+        if entity["entity"] == "queue":
+            queue = celery.restore_entity(entity).bind(producer.channel)
+            return bool(queue.queue_declare(passive=bool(queue.no_declare)).message_count == 0)
+    return False
 
 
 def raise_unroutable(*_: object) -> None:

@@ -42,6 +42,18 @@ class BrokerUnreachable(Exception):
 
 
 @dataclass(frozen=True)
+class Resending:
+    """How the message of a task with ``resend_after`` is sent again. Times are in seconds."""
+
+    first_pause: float
+    longest_wait: float
+    """After this time, a run that nobody has reported may soon lose its record, and a copy would run again."""
+    countdown: float
+    send_copy: Callable[[Producers], object]
+    require_empty_queue: Callable[[Producers], object]
+
+
+@dataclass(frozen=True)
 class Message:
     send: Callable[[Producers], object]
     """Returns when the queue has confirmed it."""
@@ -49,6 +61,7 @@ class Message:
     """Identifies where it goes. ``None`` if the calling thread sends it, as it does an eager task."""
     propagates: bool = False
     """Whether the code that has committed gets the error of the task."""
+    resending: Resending | None = None
 
 
 @dataclass(frozen=True)
@@ -182,13 +195,27 @@ def _find_celery_task(name: str, module: str, attribute: str) -> Any:
 def _unpack_celery_message(name: str, packed: bytes) -> Message:
     from kombu.utils.json import loads
 
+    from . import celery_messages
+
     content = loads(packed)  # type: ignore[no-untyped-call]
     if not content["publications"]:  # Its base class has dropped it as a duplicate, or sends it in another way.
         return Message(lambda _: None, None)
-    app = _find_celery_task(name, *content["path"]).app
+    task = _find_celery_task(name, *content["path"])
+    app = task.app
     if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
         raise ImproperlyConfigured("The task was staged for a broker, but this process has task_always_eager.")
-    return Message(partial(_publish, app, content["publications"]), app)
+    publications = content["publications"]
+    resending = None
+    if getattr(task, "resend_after", None) and hasattr(task, "find_resend_limits"):
+        first_pause, longest_wait = task.find_resend_limits()
+        resending = Resending(
+            first_pause,
+            longest_wait,
+            countdown=celery_messages.find_countdown(publications[0]),
+            send_copy=partial(_publish, app, [celery_messages.mark_as_copy(publications[0])]),
+            require_empty_queue=partial(_require_empty_queue, app, publications[0]),
+        )
+    return Message(partial(_publish, app, publications), app, resending=resending)
 
 
 def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
@@ -238,6 +265,15 @@ def _publish(app: Any, publications: list[dict[str, Any]], producers: Producers)
             raise
         # The broker may have closed a connection that was idle. A new one also declares a deleted queue again.
         _publish(app, publications, producers)
+
+
+def _require_empty_queue(app: Any, publication: dict[str, Any], _producers: Producers) -> None:
+    from .celery_messages import is_queue_empty
+
+    producer = _connect(app)  # A connection that was idle may be closed.
+    with producer.connection:
+        if not is_queue_empty(producer, publication):
+            raise LookupError("The message may still be in its queue.")
 
 
 def _connect(app: Any) -> Any:

@@ -17,7 +17,7 @@ from ..core.processes import per_process
 from ..encryption import decrypt, encrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
-from ..storage import staged_tasks
+from ..storage import sent_tasks, staged_tasks
 from ..storage.errors import error_class
 from ..storage.standbys import require_replicated
 from .background import BackgroundSender
@@ -27,7 +27,7 @@ from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")
 
-_BATCH_SECONDS = 10.0
+BATCH_SECONDS = 10.0
 
 _FOREGROUND_SECONDS = 0.2
 """After this time, the other tasks of a COMMIT go out in the background. That takes a connection to the database."""
@@ -62,7 +62,7 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
         if message.broker is None or connections[alias].in_atomic_block:
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
-            _record(alias, {row: error})
+            _record(alias, {row: error}, {row: message})
         elif began < _avoided_until.get(message.broker, 0):
             return
         elif patience.spent >= _FOREGROUND_SECONDS:
@@ -71,7 +71,7 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
             [error] = send_within(patience.seconds - patience.spent, [message])
             if isinstance(error, BrokerUnreachable):
                 _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
-            _record(alias, {row: error})
+            _record(alias, {row: error}, {row: message})
             patience.spent += time.monotonic() - began
     except Exception as failure:  # noqa: BLE001
         logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
@@ -107,7 +107,6 @@ def _send_rows(
             counted["tasks_kept"] += len(rows)
             break
         attempts = _send_batch(alias, rows)
-        _record(alias, attempts)
         staged_tasks.give_back(alias, [row for row in rows if row not in attempts])
         counted.update("tasks_sent" if error is None else "tasks_kept" for error in attempts.values())
         unreachable |= {row.name for row, error in attempts.items() if isinstance(error, BrokerUnreachable)}
@@ -126,6 +125,7 @@ def _is_replicated(alias: str) -> bool:
 
 def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
     attempts: Attempts = {}
+    read: dict[StagedTask, Message] = {}
     by_broker: dict[object, dict[StagedTask, Message]] = defaultdict(dict)
     for row in rows:
         try:
@@ -134,17 +134,19 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
             attempts[row] = error
         else:
             by_broker[message.broker][row] = message
+            read[row] = message
     for broker, messages in by_broker.items():
         if broker is None:
             attempts |= {row: try_to_send(message, {}) for row, message in messages.items()}
         else:
-            attempts.update(zip(messages, send_within(_BATCH_SECONDS, [*messages.values()]), strict=False))
+            attempts.update(zip(messages, send_within(BATCH_SECONDS, [*messages.values()]), strict=False))
+    _record(alias, attempts, read)
     return attempts
 
 
 def _read_own(alias: str, row: StagedTask) -> Message | None:
     """Return the message of a task that this thread has staged, or None if it is left to a sweeper."""
-    _, message = _read(row)
+    _, message = read_message(row)
     if isinstance(message, Message):
         return message
     # If a sweeper built it too, a base class could drop that call as a duplicate, and the sweeper would delete the row.
@@ -153,7 +155,7 @@ def _read_own(alias: str, row: StagedTask) -> Message | None:
     try:
         message = _read_taken(alias, row)
     except Exception as error:  # noqa: BLE001 - recorded with the task
-        _record(alias, {row: error})
+        _record(alias, {row: error}, {})
         return None
     staged_tasks.leave_to_sender(alias, row)
     return message
@@ -161,7 +163,7 @@ def _read_own(alias: str, row: StagedTask) -> Message | None:
 
 def _read_taken(alias: str, row: StagedTask) -> Message:
     """Return the message of a task. It is built only once, since a base class may drop a second call as a duplicate."""
-    schemas, message = _read(row)
+    schemas, message = read_message(row)
     if isinstance(message, Message):
         return message
     row.kind, built = call_in_schemas(schemas, message.build)
@@ -170,7 +172,7 @@ def _read_taken(alias: str, row: StagedTask) -> Message:
     return _read_taken(alias, row)
 
 
-def _read(row: StagedTask) -> tuple[bytes, Message | UnbuiltMessage]:
+def read_message(row: StagedTask) -> tuple[bytes, Message | UnbuiltMessage]:
     staged_id = str(row.pk)
     schemas, _, call = decrypt(bytes(row.message), bound_to=staged_id).partition(b"\n")
     message = unpack(row.kind, row.name, call, staged_id)
@@ -179,10 +181,15 @@ def _read(row: StagedTask) -> tuple[bytes, Message | UnbuiltMessage]:
     return schemas, message
 
 
-def _record(alias: str, attempts: Attempts) -> None:
+def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message]) -> None:
     if confirmed := [row for row, error in attempts.items() if error is None]:
         hit_failpoint("after_sent")
-        staged_tasks.delete(alias, confirmed)
+        staged_tasks.delete(alias, [row for row in confirmed if not messages[row].resending])
+    for row in confirmed:
+        resending = messages[row].resending
+        if resending:
+            unreported = sent_tasks.select_unreported(alias, row)
+            sent_tasks.expect(unreported, countdown=resending.countdown, pause=resending.first_pause)
     for row, error in attempts.items():
         if error is not None:
             reason = type(error).__name__  # Its text may quote arguments, or the password of the broker.

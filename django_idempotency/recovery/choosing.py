@@ -14,8 +14,8 @@ NEWEST = 1.0
 _SHORTEST_WAIT = 0.1
 """Seconds for which a busy system is left alone if it names no time."""
 
-_ANSWERS_AFTER_FAILURE = 3
-"""After a failure, a system must answer so often in a row before it gets another helper."""
+_ANSWERS_AFTER_RATE_LIMIT = 3
+"""After a rate limit, a system must answer so often before it gets another helper."""
 
 
 class SystemReply(Enum):
@@ -43,21 +43,23 @@ class SystemState:
     busy_until: float = 0.0
     helpers_started: int = 0
     _failures: int = 0
-    _answers_in_a_row: int = 0
+    _was_busy: bool = False
+    _answers_since_busy: int = 0
     _longest_wait: float = 1.0
 
     def note(self, reply: SystemReply, *, retry_after: float, began: float, now: float) -> None:
         self.seconds_used += now - began
         if reply is SystemReply.ANSWERED:
-            self._answers_in_a_row += 1
+            self._answers_since_busy += 1
             self._longest_wait = 1.0
         if reply.is_failure:
             self._failures += 1
-            self._answers_in_a_row = 0
             # Claims that fail for a reason of their own often lie together, so go on somewhere else.
             places = (OLDEST, NEWEST, random.random())  # noqa: S311 - no secret
             self.place = places[self._failures % len(places)]
         if reply is SystemReply.BUSY:
+            self._was_busy = True
+            self._answers_since_busy = 0
             # Retry-After always holds for its claim, but may concern only that account. The more often the system
             # repeats it, the more of it holds for the other claims too.
             self.busy_until = now + max(_SHORTEST_WAIT, min(retry_after, self._longest_wait))
@@ -71,8 +73,8 @@ class SystemState:
         """
         if concurrency == 1:
             return 0
-        if self._failures:
-            return 1 if self._answers_in_a_row >= _ANSWERS_AFTER_FAILURE else 0
+        if self._was_busy:
+            return 1 if self._answers_since_busy >= _ANSWERS_AFTER_RATE_LIMIT else 0
         at_work = 1 + self.helpers_started
         # At least one, because a helper may have ended. start_helper() refuses any beyond the concurrency.
         return max(1, min(at_work, concurrency - at_work))

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import logging
+import mmap
 import threading
 from collections import Counter
 from collections.abc import Iterable
 from datetime import timedelta
 from functools import partial
 from itertools import islice
+from math import inf
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -26,6 +28,7 @@ from ..storage.errors import error_class
 from . import sweeping
 from .settling import SweptClaim
 from .sweeping import Assignment, Sweep
+from .time_limit import TimeLimit
 
 if TYPE_CHECKING:
     from celery import Task
@@ -42,23 +45,46 @@ _EXPIRE_AFTER = 120.0
 """Seconds. A later message is of no use, but the clocks of the workers may differ."""
 
 
-def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float) -> Counter[str]:
+_is_stopping = mmap.mmap(-1, 1)
+"""Only the main process of a worker gets SIGTERM. It shares this byte with the processes that it forks."""
+
+
+def note_shutdown(**_: Any) -> None:
+    _is_stopping[0] = 1
+
+
+def find_time_limit(task: Task) -> TimeLimit:
+    """Call this when the task begins."""
+    if not _is_in_worker(task):
+        return TimeLimit()
+    hard, soft = task.request.timelimit or (None, None)
+    hard = hard or task.time_limit or inf
+    soft = soft or task.soft_time_limit or inf
+    return TimeLimit(min(hard, soft), lambda: bool(_is_stopping[0]))
+
+
+def _is_in_worker(task: Task) -> bool:
+    return not (task.request.called_directly or task.request.is_eager or task.app.conf.task_always_eager)
+
+
+def sweep_in_task(task: Task, alias: str, *, limit: int, seconds: float, time_limit: TimeLimit) -> Counter[str]:
     """Do what the message of the running task asks for on one database, and count the outcomes."""
     if header := _read_header(task, _HELPER_HEADER):
-        return _help(task, alias, json.loads(header))
+        return _help(task, alias, json.loads(header), time_limit)
     sweeping.prepare(alias)
-    is_in_worker = not (task.request.called_directly or task.request.is_eager or task.app.conf.task_always_eager)
     # Tasks share no count of claims, so a sweep with a limit of its own gets no helpers.
-    if is_in_worker and limit == sweeping.DEFAULT_LIMIT:
-        return _sweep_with_helpers(task, alias, seconds)
-    sweep = Sweep(alias, seconds)
+    if _is_in_worker(task) and limit == sweeping.DEFAULT_LIMIT:
+        return _sweep_with_helpers(task, alias, seconds, time_limit)
+    sweep = Sweep(alias, seconds, should_stop=time_limit.is_stopping, time_limit=time_limit)
     counted = _count(islice(sweep.run(), limit))
     sweep.send_last_tasks()
     return counted + sweep.tasks
 
 
-def _sweep_with_helpers(task: Task, alias: str, seconds: float) -> Counter[str]:
-    sweep = Sweep(alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task))
+def _sweep_with_helpers(task: Task, alias: str, seconds: float, time_limit: TimeLimit) -> Counter[str]:
+    sweep = Sweep(
+        alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task), time_limit.is_stopping, time_limit
+    )
     has_claims = backlog.find_due_systems(alias) or backlog.find_paused_systems(alias)
     slot = take_slot(alias, 0, hangs_after=_HANGS_AFTER) if has_claims else None
     if slot is None:  # If there are claims, an earlier sweep is still at work on them.
@@ -67,7 +93,7 @@ def _sweep_with_helpers(task: Task, alias: str, seconds: float) -> Counter[str]:
     with slot.kept():
         counted = _count(sweep.run())
     sweep.send_last_tasks()
-    if sweep.is_out_of_time:
+    if sweep.is_out_of_time or time_limit.is_stopping():
         # The next scheduled sweep may just have found the slot in use. Tasks that wait in the queue come first.
         _send(task, {"database": alias}, {})
     return counted + sweep.tasks
@@ -92,7 +118,7 @@ def _start_helper(task: Task, assignment: Assignment) -> bool:
     return _send(task, arguments, {_HELPER_HEADER: json.dumps(header)})
 
 
-def _help(task: Task, alias: str, header: dict[str, Any]) -> Counter[str]:
+def _help(task: Task, alias: str, header: dict[str, Any], time_limit: TimeLimit) -> Counter[str]:
     sweeping.reset_connections()
     # The slot gets a new token, so that a repeated message finds it gone.
     if not Slot(alias, header["slot"], UUID(header["token"])).release():
@@ -105,7 +131,8 @@ def _help(task: Task, alias: str, header: dict[str, Any]) -> Counter[str]:
     with slot.kept():
         sweeping.load_operations()
         seconds = header["until"] - store_for(alias).now()
-        return _count(sweeping.help_with(Assignment(alias, header["system"], header["place"], seconds)))
+        assignment = Assignment(alias, header["system"], header["place"], seconds)
+        return _count(sweeping.help_with(assignment, time_limit))
 
 
 def _find_concurrency(task: Task, alias: str) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import timedelta
 
 from django.utils import timezone
@@ -11,7 +12,10 @@ from django.utils.formats import number_format
 from django.utils.timesince import timesince
 from django.utils.translation import gettext as _, ngettext, pgettext
 
+from ..conf import current
 from ..core.causes import WAITS_FOR_SYSTEM
+from ..discovery.operations import load_operations
+from ..monitoring import history
 from ..monitoring.incident import UnfinishedGroup
 from ..monitoring.trend import Trend
 from .display import CAUSE_LABELS, format_duration
@@ -27,6 +31,25 @@ def write_headlines(groups: Sequence[UnfinishedGroup]) -> list[str]:
             by_awaited[_name_awaited(group)].append(group)
     largest_first = sorted(by_awaited, key=lambda awaited: -count_waiting(by_awaited[awaited]))
     return [_write_headline(awaited, by_awaited[awaited]) for awaited in largest_first]
+
+
+def write_notices(alias: str, groups: Sequence[UnfinishedGroup]) -> list[str]:
+    """Return what an operator should know, although no check fails."""
+    notices = []
+    soon = sum(group.given_up_soon for group in groups)
+    if soon:
+        text = _("Calls that will be given up and declined within five minutes, unless they get through: %s.")
+        notices.append(text % _format_number(soon))
+    if not current().COUNTS:
+        return notices
+    with suppress(history.CountsUnavailable):
+        given_up = history.count_given_up(alias, since=timedelta(days=1))
+        if given_up:
+            text = _("Calls that were given up and declined in the last day (give_up_after): %s.")
+            notices.append(text % _format_number(given_up))
+        if not load_operations() and history.last_sweep(alias) is None:  # With operations, W050 says so.
+            notices.append(_("No sweep is known. Schedule the jobs sweep, prune and partitions before you go live."))
+    return notices
 
 
 def count_waiting(groups: Sequence[UnfinishedGroup]) -> int:

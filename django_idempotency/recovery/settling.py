@@ -9,6 +9,7 @@ The ``resolver`` of an operation asks the other system, outside any transaction 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
@@ -17,7 +18,7 @@ from uuid import UUID, uuid4
 from django.db import Error as DatabaseFailure, connections
 
 from ..claims.claim import current_claim
-from ..claims.hold_reasons import KilledSweepers, UnexecutedCall, describe, locate
+from ..claims.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, describe, locate
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..conf import current
@@ -35,11 +36,12 @@ from ..operations.answers import NotExecuted
 from ..operations.run import run
 from ..operations.terms import restore_terms
 from ..signals import report
-from ..storage import Store, backlog, store_for
+from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.connecting import repeat_if_broken
 from .choosing import SystemReply
 from .pauses import waits_for_answer
+from .time_limit import TimeLimit
 from .view_codecs import find_view_codec
 
 logger = logging.getLogger("django_idempotency")
@@ -84,8 +86,8 @@ class SweptClaim:
     was_swept_before: bool = field(default=False, compare=False, repr=False)
 
 
-def sweep_next(alias: str, system: str, place: float) -> SweptClaim | None:
-    """Take over a due claim of a system, and settle it. Return None if there is none.
+def sweep_next(alias: str, take: Callable[[UUID], Record | None], time_limit: TimeLimit) -> SweptClaim | None:
+    """Take over a due claim by ``take(owner_token)``, and settle it. Return None if there is none.
 
     The claim gets an owner token of the sweeper's own. That conditional write makes sure that no two sweepers settle
     the same claim.
@@ -93,11 +95,11 @@ def sweep_next(alias: str, system: str, place: float) -> SweptClaim | None:
     store = store_for(alias)
     token = uuid4()
     try:
-        record = backlog.take_due(alias, system, token, lease=current().LEASE.total_seconds(), place=place)
+        record = take(token)
         if record is None:
             return None
         hit_failpoint("after_taken")
-        return sweep_claim(store, record)
+        return sweep_claim(store, record, time_limit)
     except DatabaseFailure:
         raise
     except Exception as error:
@@ -121,9 +123,11 @@ def _hold_unread(store: Store, token: UUID, error: Exception) -> SweptClaim | No
     return SweptClaim(claim.pk, claim.operation, SweepOutcome.NEEDS_REVIEW, reason)
 
 
-def sweep_claim(store: Store, record: Record) -> SweptClaim:
+def sweep_claim(store: Store, record: Record, time_limit: TimeLimit | None = None) -> SweptClaim:
     """Find out what became of a claim that this process has taken over."""
     claim = build_claim(store, record)
+    if time_limit is not None:
+        claim.begin_call = time_limit.begin_call
     definition = definition_of(record)
     reason = ""
     failure = None
@@ -155,7 +159,7 @@ def sweep_claim(store: Store, record: Record) -> SweptClaim:
 
 def _find_reply(claim: PhasedClaim, record: Record, error: Exception | None) -> SystemReply:
     """Return what the sweep of a claim has shown. If it has called several systems, one failure decides."""
-    if claim.progress is None:
+    if claim.progress is None or isinstance(error, OutOfTime):
         return SystemReply.INCONCLUSIVE
     if _find_refusal(claim, error):
         return SystemReply.BUSY
@@ -220,24 +224,40 @@ def _hold(claim: PhasedClaim, record: Record, definition: Definition | None, err
     if isinstance(error, LeaseLost):
         logger.warning("%s was taken over from this sweeper.", record.id)
         return SweepOutcome.POSTPONED
+    if isinstance(error, OutOfTime):  # Nothing has failed, so it needs neither a pause nor an error in the log.
+        claim.store.hold(record.id, claim.row.owner_token, claim.explain(error), sweep_after=0.0, end_lease=True)
+        return SweepOutcome.POSTPONED
     error = claim.review_if_cut_off(error, record.attempts) or error
-    unexpected = None if isinstance(error, LoggableError | OutcomeUnknown) else error
-    if isinstance(claim.doubt, UnexecutedCall) and not isinstance(error, NeedsReview):
+    if isinstance(error, NeedsReview):
+        return _leave_to_person(claim, error)
+    if isinstance(claim.doubt, UnexecutedCall):
         claim.back_off(claim.doubt)
         return SweepOutcome.POSTPONED
     sweeps = _count_failed_sweeps(record)
     time_left = _find_time_left(claim, definition)
-    reason = claim.explain(error)
-    if isinstance(error, NeedsReview) or _has_lasted(record, reason, sweeps) or time_left <= 0:
-        logger.error("%s needs review.", record.id)
-        claim.hold(reason, sweep_after=None, cause=unexpected)
-        return SweepOutcome.NEEDS_REVIEW
+    if time_left <= 0 or _has_lasted(record, claim.explain(error), sweeps):
+        return _leave_to_person(claim, error)
+    return _postpone(claim, error, sweeps, time_left)
+
+
+def _leave_to_person(claim: PhasedClaim, error: Exception) -> SweepOutcome:
+    logger.error("%s needs review.", claim.row.id)
+    claim.hold(claim.explain(error), sweep_after=None, cause=_if_unexpected(error))
+    return SweepOutcome.NEEDS_REVIEW
+
+
+def _postpone(claim: PhasedClaim, error: Exception, sweeps: int, time_left: float) -> SweepOutcome:
     retry_after = _find_retry_after(claim, error)
     pause = min(retry_after or _pause_after(sweeps), time_left)
     if retry_after and pause > claim.row.lease:
         claim.end_lease_in(pause)  # A pause can be ended early, and does not keep a retry away.
-    claim.hold(reason, sweep_after=pause, cause=unexpected)
+    claim.hold(claim.explain(error), sweep_after=pause, cause=_if_unexpected(error))
     return SweepOutcome.POSTPONED
+
+
+def _if_unexpected(error: Exception) -> Exception | None:
+    """Return an error whose traceback belongs into the log. Those of this package say all in their message."""
+    return None if isinstance(error, LoggableError | OutcomeUnknown) else error
 
 
 def _count_failed_sweeps(record: Record) -> int:

@@ -4,8 +4,9 @@ A *claim* is the row of a key whose request has no stored response yet. It is *d
 *paused* while it waits for a later sweep. Its *system* is the service that it calls, such as a card processor.
 
 A sweep takes one claim at a time. ``choosing`` says which, and ``settling`` deals with it. While a system answers, the
-sweep starts *helpers* for it, as threads or as Celery tasks. A helper ends at the first claim that gets no answer. So
-the work on a system widens while it answers, and a system that hangs soon occupies only the sweep itself.
+sweep starts *helpers* for it, as threads or as Celery tasks. A helper ends at a rate limit, or if several
+claims in a row get no answer. So the work on a system widens while it answers, and a system that hangs soon occupies
+only the sweep itself.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from math import inf
 from uuid import uuid4
@@ -29,15 +30,18 @@ from ..core.states import Record
 from ..discovery.operations import load_operations
 from ..internals.django import db
 from ..monitoring import history
+from ..outbox.resending import resend_overdue
 from ..outbox.sending import send_due
 from ..signals import report
 from ..storage import backlog, store_for
 from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
 from ..storage.errors import error_class
-from ..storage.transaction_state import not_left_open, time_limit
+from ..storage.transaction_state import not_left_open, time_limit as limit_lock_waits
 from . import pauses
 from .choosing import SystemReply, SystemState, choose_system
 from .settling import SweepOutcome, SweptClaim, sweep_next
+from .taking import DueClaims
+from .time_limit import TimeLimit
 
 logger = logging.getLogger("django_idempotency")
 
@@ -58,6 +62,9 @@ START_NO_MORE_AFTER = 60.0
 waits for a time-out: scheduled sweeps would pile up, and a service would never get to the next database."""
 
 DEFAULT_LIMIT = 1000
+
+_MOST_UNANSWERED = 3
+"""After so many claims in a row without an answer, a helper ends. A single one may be a random error."""
 
 _LOOK_EVERY = 1.0
 """Seconds after which a sweep looks for further systems with due claims, and for staged tasks."""
@@ -110,12 +117,14 @@ class Sweep:
     start_helper: Callable[[Assignment], bool] = field(default=lambda _: False)
     """Returns False if it cannot start another one."""
     should_stop: Callable[[], bool] = field(default=lambda: False)
+    time_limit: TimeLimit = field(default_factory=TimeLimit)
 
     def __post_init__(self) -> None:
         self.tasks: Counter[str] = Counter()
         self.is_out_of_time = False
         self._deadline = time.monotonic() + self.seconds
         self._systems: dict[str, SystemState] = {}
+        self._claims_of = cache(partial(DueClaims, self.alias))
 
     def run(self) -> Iterator[SweptClaim]:
         """Settle claims, and between them send staged tasks. Call ``send_last_tasks`` afterwards."""
@@ -136,14 +145,20 @@ class Sweep:
 
     def send_last_tasks(self) -> None:
         """Use the rest of the time for the outbox."""
+        if not self.time_limit.has_left():
+            return
+        self.tasks += resend_overdue(self.alias, should_stop=partial(self._is_over, self._deadline))
         counted = self._send_tasks(until=self._deadline)
         if counted and time.monotonic() >= self._deadline:
             self.is_out_of_time = True
 
     def _send_tasks(self, *, until: float) -> Counter[str]:
-        counted = send_due(self.alias, should_stop=lambda: self.should_stop() or time.monotonic() >= until)
+        counted = send_due(self.alias, should_stop=partial(self._is_over, until))
         self.tasks += counted
         return counted
+
+    def _is_over(self, until: float) -> bool:
+        return self.should_stop() or time.monotonic() >= until or not self.time_limit.has_left()
 
     def settle_claims(self) -> Iterator[SweptClaim]:
         """Yield the result of each claim as soon as it is known. One that fails does not stop the others."""
@@ -179,8 +194,12 @@ class Sweep:
         return [system for system in due if system.seconds_used < fair_share / 2 and system.busy_until <= now]
 
     def _settle_one(self, system: SystemState) -> SweptClaim | None:
+        claims = self._claims_of(system.name)
+        if not self.time_limit.allows_claim(claims.longest_timeout):
+            self.is_out_of_time = True
+            return None
         began = time.monotonic()
-        swept = _settle_next(self.alias, system.name, system.place)
+        swept = _settle_next(claims, system.place, self.time_limit)
         if swept is None:
             return None
         system.note(swept.reply, retry_after=swept.retry_after, began=began, now=time.monotonic())
@@ -203,23 +222,33 @@ class Sweep:
             system.helpers_started += 1
 
 
-def help_with(assignment: Assignment) -> Iterator[SweptClaim]:
+def help_with(assignment: Assignment, time_limit: TimeLimit | None = None) -> Iterator[SweptClaim]:
     """Settle the claims of one system for as long as it answers."""
+    time_limit = time_limit or TimeLimit()
+    claims = DueClaims(assignment.alias, assignment.system)
     deadline = time.monotonic() + assignment.seconds
-    while time.monotonic() < deadline:
-        swept = _settle_next(assignment.alias, assignment.system, assignment.place)
+    unanswered = 0
+    while time.monotonic() < deadline and time_limit.allows_claim(claims.longest_timeout):
+        swept = _settle_next(claims, assignment.place, time_limit)
         if swept is None:
             return
         yield swept
-        if swept.reply.is_failure:
+        if swept.reply is SystemReply.ANSWERED:
+            unanswered = 0
+        elif swept.reply is SystemReply.NO_ANSWER:
+            unanswered += 1
+        if swept.reply is SystemReply.BUSY or unanswered == _MOST_UNANSWERED:
             return
 
 
-def _settle_next(alias: str, system: str, place: float) -> SweptClaim | None:
-    swept = sweep_next(alias, system, place)
+def _settle_next(claims: DueClaims, place: float, time_limit: TimeLimit) -> SweptClaim | None:
+    swept = sweep_next(claims.alias, partial(claims.take, place=place), time_limit)
     reset_connections()
-    if swept is not None and swept.was_swept_before and swept.reply is SystemReply.ANSWERED:
-        pauses.end_some(alias, system)
+    if swept is None:
+        return None
+    time_limit.has_worked = True
+    if swept.was_swept_before and swept.reply is SystemReply.ANSWERED:
+        pauses.end_some(claims.alias, claims.system)
     return swept
 
 
@@ -234,7 +263,7 @@ def reset_connections() -> None:
 
 def _require_writable(alias: str) -> None:
     """Fail on a replica, even if nothing is stale, and on a locked table: sweeps that waited would take all workers."""
-    with time_limit(alias):
+    with limit_lock_waits(alias):
         store_for(alias).hand_over(uuid4(), uuid4(), uuid4())  # a write that matches no claim
 
 

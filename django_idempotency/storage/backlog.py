@@ -23,7 +23,7 @@ from . import store_for
 from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
 from .backlog_indexes import CALL_INDEX, DUE_INDEX, IN_BACKLOG, POSTGRESQL_VALUES
 from .base import NEVER, skip_unreadable
-from .dialects import Now
+from .dialects import DIALECTS, Now
 from .errors import sqlstate
 from .transaction_state import not_left_open
 
@@ -32,6 +32,11 @@ NO_OPERATION = ""
 _CANDIDATES = (10, 100, 1000)
 """How many claims a sweeper tries. It reads more of them if others have taken or locked them all."""
 
+_SEARCHED_AT_EACH_END = 500
+
+_URGENT_WITHIN = 12 * 3600
+"""Seconds. A later deadline must not push back calls without an answer, whose resending ends after about 18 hours."""
+
 _FIRST_NEVER = NEVER.timestamp() - 86_400
 
 
@@ -39,6 +44,12 @@ class _Entry(NamedTuple):
     due_at: float
     id: UUID
     stale_after: float = 0.0
+
+
+def name_system(operation: str, system: str | None) -> str:
+    """Return the text that the index has for a call."""
+    text = f"system:{system}" if system else f"operation:{operation}"
+    return text[:190]
 
 
 def find_due_systems(alias: str) -> list[str]:
@@ -87,6 +98,26 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
             break
         since = 0.0
     return None
+
+
+def find_urgent(alias: str, system: str, give_up_after: Mapping[str, float]) -> list[UUID]:
+    """Return due claims whose call can still be saved from being given up, the nearest deadline first.
+
+    No index knows the deadlines, so this looks among the claims that became due first and last.
+
+    :param give_up_after: the seconds, for each operation.
+    """
+    now = store_for(alias).now()
+    deadlines = {}
+    with _in_index_order(alias):
+        for reverse in (False, True):
+            rows = _read(alias, _TURNED_AWAY, reverse=reverse, system=system, now=now, limit=_SEARCHED_AT_EACH_END)
+            for record_id, operation, since in rows:
+                if since is not None and operation in give_up_after:
+                    deadlines[record_id] = since + give_up_after[operation]
+    urgent = [record_id for record_id, deadline in deadlines.items() if now < deadline < now + _URGENT_WITHIN]
+    urgent.sort(key=lambda record_id: deadlines[record_id])
+    return [UUID(str(record_id)) for record_id in urgent[:_SEARCHED_AT_EACH_END]]
 
 
 def sample_paused(alias: str, system: str, *, limit: int) -> list[Record]:
@@ -170,6 +201,15 @@ SELECT {due_at}, id, coalesce(stale_after, %(stale_after)s) FROM {backlog}
 ORDER BY {due_at} {direction} LIMIT %(limit)s
 """
 
+# A claim whose call was turned away has no stale_after. That is faster to test than its steps.
+_TURNED_AWAY = """
+SELECT id, operation, {turned_away_since} FROM (
+    SELECT id, operation, steps, stale_after FROM {backlog}
+        AND {waits_for} = %(system)s AND {is_paused} = 0 AND {due_at} <= %(now)s
+    ORDER BY {due_at} {direction} LIMIT %(limit)s
+) AS due WHERE stale_after = 0
+"""
+
 _PAUSED = """
 SELECT {due_at}, id FROM {backlog}
     AND {waits_for} = %(system)s AND {is_paused} = 1 AND {due_at} BETWEEN %(since)s AND %(never)s
@@ -237,7 +277,11 @@ def _in_index_order(alias: str) -> Iterator[None]:
 
 
 def _read(alias: str, query: str, *, reverse: bool = False, **arguments: Any) -> list[Any]:
-    statement = query.format(direction="DESC" if reverse else "ASC", **_choose_fragments(alias))
+    statement = query.format(
+        direction="DESC" if reverse else "ASC",
+        turned_away_since=DIALECTS[connections[alias].vendor].turned_away_since.format("steps"),
+        **_choose_fragments(alias),
+    )
     with connections[alias].cursor() as cursor:
         cursor.execute(statement, arguments)
         return list(cursor.fetchall())

@@ -24,6 +24,8 @@ class Dialect:
     """The bytes of a column."""
     in_doubt_since: str
     """``started_at`` of the last of the steps, if it is a call without an answer that may have been executed."""
+    turned_away_since: str
+    """The same for a call that was never executed, and that is no part of a reversal. It can be given up."""
     add_counts: str
     """A statement that adds counts to the table. Its parameters are a list for each column, or one JSON document."""
 
@@ -49,6 +51,11 @@ DIALECTS = {
             WHEN {0} -> -1 -> 'not_executed' = {0} -> -1 -> 'sends' THEN NULL
             WHEN {0} -> -1 ->> 'done' = 'false' THEN ({0} -> -1 ->> 'started_at')::float8
         END""",
+        turned_away_since="""CASE
+            WHEN {0} -> -1 -> 'not_executed' = {0} -> -1 -> 'sends'
+                AND {0} -> -1 ->> 'done' = 'false' AND {0} -> -1 ->> 'compensating' = 'false'
+            THEN ({0} -> -1 ->> 'started_at')::float8
+        END""",
         add_counts=_ADD_COUNTS.format(
             lines="SELECT * FROM unnest(%s::timestamptz[], %s::text[], %s::text[], %s::bigint[])"
         ),
@@ -62,6 +69,11 @@ DIALECTS = {
         in_doubt_since="""CASE
             WHEN json_extract({0}, '$[#-1].not_executed') = json_extract({0}, '$[#-1].sends') THEN NULL
             WHEN NOT json_extract({0}, '$[#-1].done') THEN json_extract({0}, '$[#-1].started_at')
+        END""",
+        turned_away_since="""CASE
+            WHEN json_extract({0}, '$[#-1].not_executed') = json_extract({0}, '$[#-1].sends')
+                AND NOT json_extract({0}, '$[#-1].done') AND NOT json_extract({0}, '$[#-1].compensating')
+            THEN json_extract({0}, '$[#-1].started_at')
         END""",
         # One JSON document, since SQLite limits the number of parameters. Without WHERE, it reads ON as part of a join.
         add_counts=_ADD_COUNTS.format(
@@ -79,6 +91,12 @@ DIALECTS = {
         in_doubt_since=f"""CASE
             WHEN json_value({_LAST_STEP}, '$.not_executed') = json_value({_LAST_STEP}, '$.sends') THEN NULL
             WHEN json_contains({_LAST_STEP}, 'false', '$.done') THEN json_value({_LAST_STEP}, '$.started_at') + 0e0
+        END""",
+        turned_away_since=f"""CASE
+            WHEN json_value({_LAST_STEP}, '$.not_executed') = json_value({_LAST_STEP}, '$.sends')
+                AND json_contains({_LAST_STEP}, 'false', '$.done')
+                AND json_contains({_LAST_STEP}, 'false', '$.compensating')
+            THEN json_value({_LAST_STEP}, '$.started_at') + 0e0
         END""",
         add_counts="""
 INSERT INTO idempotency_outcome_count (minute, endpoint, outcome, n)
@@ -131,3 +149,8 @@ class Interval(_DialectFunc):
 class InDoubtSince(_DialectFunc):
     output_field = FloatField()
     dialect_field = "in_doubt_since"
+
+
+class TurnedAwaySince(_DialectFunc):
+    output_field = FloatField()
+    dialect_field = "turned_away_since"

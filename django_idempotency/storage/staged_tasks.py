@@ -14,6 +14,7 @@ from django.db.models.expressions import RawSQL
 from ..models import StagedTask
 from . import store_for
 from .ages import span
+from .base import first_never
 from .dialects import Later, Now
 from .layouts import is_flat
 from .standbys import PRIMARY, primaries
@@ -86,7 +87,9 @@ def save_message(alias: str, row: StagedTask) -> None:
 
 def postpone(alias: str, row: StagedTask, reason: str) -> None:
     pause = min(_LONGEST_PAUSE, _FIRST_PAUSE * 2 ** min(row.failures, 10))
-    _select(alias, [row]).update(due_at=_in(pause), failures=F("failures") + 1, last_error=reason)
+    # A message whose confirmation was lost may have reached a worker all the same.
+    unreported = _select(alias, [row]).filter(due_at__lt=first_never())
+    unreported.update(due_at=_in(pause), failures=F("failures") + 1, last_error=reason)
 
 
 def delete(alias: str, rows: Sequence[StagedTask]) -> None:
@@ -129,10 +132,15 @@ class Backlog:
     oldest: timedelta = timedelta(0)
 
 
+def select_unsent(alias: str) -> QuerySet[StagedTask]:
+    """Return the tasks that no queue has: those that are not sent, and those that have failed for good."""
+    return StagedTask.objects.using(alias).exclude(due_at__gte=first_never(), last_error="")
+
+
 def measure_backlog(alias: str) -> Backlog:
     if not is_readable(alias):
         return Backlog()
-    found = StagedTask.objects.using(alias).aggregate(
+    found = select_unsent(alias).aggregate(
         staged=Count("pk"), failed=Count("pk", filter=Q(failures__gt=0)), oldest=span(Now(), Min("staged_at"))
     )
     return Backlog(**found) if found["staged"] else Backlog()

@@ -13,7 +13,11 @@ from .models import Payment
 
 
 @shared_task(
-    base=IdempotentTask, name="marketplace.receipt", autoretry_for=(Exception,), give_up_after=timedelta(hours=12)
+    base=IdempotentTask,
+    name="marketplace.receipt",
+    autoretry_for=(Exception,),
+    give_up_after=timedelta(hours=12),
+    resend_after=timedelta(minutes=5),
 )
 @once(key="{staged_id}")
 def send_receipt(payment: str, staged_id: str) -> None:

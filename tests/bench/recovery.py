@@ -61,20 +61,51 @@ def time_bookings(shop, number):
     return time.monotonic() - min(call.at for call in calls)
 
 
+def start_threads(shop, threads):
+    shop.start("sweeper", f"{SWEEP} --concurrency={threads}")
+
+
+def start_celery(shop, workers, processes):
+    shop.start_redis()
+    shop.schedule_sweeps(every=5, sweep_concurrency=workers * processes)
+    for number in range(workers):
+        shop.start_worker(f"worker{number}", processes=processes)
+    shop.start_beat()
+
+
 def measure_threads(shop, threads, payments):
     with backlog(shop, payments):
-        shop.start("sweeper", f"{SWEEP} --concurrency={threads}")
+        start_threads(shop, threads)
         return payments / time_bookings(shop, payments)
 
 
 def measure_celery(shop, workers, processes, payments):
     with backlog(shop, payments):
-        shop.start_redis()
-        shop.schedule_sweeps(every=5, sweep_concurrency=workers * processes)
-        for number in range(workers):
-            shop.start_worker(f"worker{number}", processes=processes)
-        shop.start_beat()
+        start_celery(shop, workers, processes)
         return payments / time_bookings(shop, payments)
+
+
+def measure_width(shop, start, payments, error_rate):
+    """Return how many calls are open on average, until the bank has got as many as there are payments."""
+    bank = shop.banks.healthy
+    bank.seconds, bank.error_rate = 1.0, error_rate
+    with backlog(shop, payments):
+        start()
+        eventually(lambda: len(bank.calls) >= payments, "the bank is called", within=600, pause=0.1)
+    bank.error_rate = 0.0
+    seconds = bank.calls[payments - 1].at + bank.seconds - bank.calls[0].at
+    return payments * bank.seconds / seconds
+
+
+def report_errors(shop):
+    rows = []
+    for name, start, payments in (
+        ("32 threads", lambda: start_threads(shop, 32), 700),
+        ("8 Celery processes on two workers", lambda: start_celery(shop, 2, 4), 300),
+    ):
+        steady, flaky = (measure_width(shop, start, payments, rate) for rate in (0.0, 0.2))
+        rows.append((name, f"{payments:,}", f"{steady:.1f}", f"{flaky:.1f}", f"{flaky / steady:.2f}"))
+    return table(("open calls of one second", "backlog", "no errors", "20% with status 500", "ratio"), rows)
 
 
 def compare(name, payments, rate, alone):
@@ -116,7 +147,7 @@ def report_memory(shop):
     return table(("backlog, with 4 threads and a bank that answers at once", "finished", "per s", "peak MiB"), rows)
 
 
-ROWS = {"speed": report_speed, "fairness": report_fairness, "memory": report_memory}
+ROWS = {"speed": report_speed, "errors": report_errors, "fairness": report_fairness, "memory": report_memory}
 
 
 def report(options):

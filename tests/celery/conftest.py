@@ -55,6 +55,13 @@ class CeleryProcess:
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
 
+    def stop(self) -> None:
+        """SIGTERM for the main process alone, as a deployment sends it."""
+        self._process.terminate()
+
+    def has_ended(self) -> bool:
+        return self._process.poll() is not None
+
     def log(self) -> str:
         self._log.seek(0)
         return self._log.read().decode(errors="replace")

@@ -12,7 +12,7 @@ from tests.soak.processes import PATH
 from tests.support.releases import ROOT
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1500)
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL")
 @pytest.mark.skipif(not all(shutil.which(each, path=PATH) for each in PROGRAMS), reason=f"needs {PROGRAMS}")
 def test_each_payment_is_charged_and_booked_once_after_the_outage_of_a_bank():

@@ -65,3 +65,21 @@ def test_a_whole_worker_is_killed_and_its_message_delivered_again(start, stale, 
     start("worker")
     eventually(resolved, "all is resolved", within=WITHIN)
     assert_charged_once(control, payers)
+
+
+def test_after_sigterm_a_sweep_finishes_its_key_and_leaves_the_rest_to_the_next_worker(
+    start, stale, broker, control, tmp_path
+):
+    payers = stale(3)
+    broker.send(SWEEP)
+    waits = f"after_call/authorise:wait@{tmp_path / 'call'}"
+    first = start("worker", IDEMPOTENCY_FAILPOINTS=waits, IDEMPOTENCY_LEASE="60")
+    eventually((tmp_path / "call.reached").exists, "the money is taken")
+    first.stop()
+    eventually(lambda: "The tasks know of the shutdown" in first.log(), "the signal has arrived")
+    (tmp_path / "call.go").touch()
+    eventually(first.has_ended, "the worker exits")
+    assert IdempotencyKey.objects.filter(state="in_flight").count() == 2
+    start("worker")
+    eventually(resolved, "all is resolved")
+    assert_charged_once(control, payers)

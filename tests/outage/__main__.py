@@ -1,6 +1,6 @@
 """Let one of a shop's two banks hang, and then recover with beat and two Celery workers, all on 127.0.0.1.
 
-The bank comes back with a rate limit, workers are killed, and a sweeper of the latest release runs beside them.
+The bank comes back with a rate limit and errors. Workers are restarted and killed, beside an old sweeper.
 Ends with status 1 if a payment is doubled, lost, stuck, declined or held up by the other bank, or if a fault does not
 happen.
 """
@@ -15,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 
 from example_project.demo.postgres import PostgresServer
-from tests.soak.processes import PATH, PATIENCE
+from tests.soak.processes import PATH
 from tests.soak.shop.traps import IN_VIEWS
 
 from .shop import GIVE_UP_SECONDS, PROGRAMS, open_shop
@@ -25,9 +25,9 @@ FEWEST_PAYMENTS = 200  # Fewer could be finished before each fault has happened.
 PAYMENTS_BETWEEN_KILLS = 2000
 FIRST_RATE_LIMIT = 5  # Even a busy machine exceeds it.
 RATE_LIMIT = 100
-# Redis loses a message if its worker dies while fetching it. Sweeps must bear that, but receipts cannot.
-# So only worker2 is killed as a whole.
-QUEUES = {"worker1": "celery,receipts", "worker2": "celery"}
+LONGEST_SILENCE = 420  # A payment that has failed several times is left alone for five minutes.
+ERROR_RATE = 0.15
+WORKERS = ("worker1", "worker2")
 
 
 class Outage:
@@ -39,6 +39,7 @@ class Outage:
         self.intents[9::10] = self.healthy
         self.began = time.monotonic()
         self.killed = Counter()
+        self.shutdowns = []
 
     def say(self, text):
         print(f"{time.monotonic() - self.began:5.0f} s  {text}", flush=True)
@@ -49,14 +50,14 @@ class Outage:
             self.shop.schedule_sweeps(every=5, sweep_concurrency=6)
         else:
             self.shop.schedule_sweeps(every=5)
-        for name in QUEUES:
+        for name in WORKERS:
             self.start_worker(name)
         self.shop.start_beat(self.release)
         # Nothing would start this process again, so it sees no traps.
         self.shop.start("old-sweeper", "django idempotency sweep --forever --interval=1", "old", SOAK_TRAPS="none")
 
     def start_worker(self, name):
-        self.shop.start_worker(name, self.release, processes=4, queues=QUEUES[name])
+        self.shop.start_worker(name, self.release, processes=4)
 
     def hang(self):
         """Return the payments that were done meanwhile."""
@@ -75,10 +76,11 @@ class Outage:
 
     def have_sweepers_hung(self):
         senders = self.bank.count_calls(None)
-        return "old-sweeper" in senders and any(worker in senders for worker in QUEUES)
+        return "old-sweeper" in senders and any(worker in senders for worker in WORKERS)
 
     def recover(self):
         self.bank.calls_a_second = FIRST_RATE_LIMIT
+        self.bank.error_rate = ERROR_RATE
         self.bank.hangs = False
         self.say("the other bank is back")
         self.kill_workers()
@@ -98,15 +100,29 @@ class Outage:
             (self.shop.traps / trap).touch()
         self.shop.processes.wait_until(lambda: not any(self.shop.traps.iterdir()), "each trap kills a process")
         self.killed["Celery processes"] += len(IN_VIEWS)
-        self.shop.processes.kill("worker2")
-        self.killed["whole workers"] += 1
-        self.start_worker("worker2")
+        first, second = WORKERS if self.killed["whole workers"] % 2 else reversed(WORKERS)
+        self.deploy(first)
+        self.kill_whole(second)
         self.say(f"workers are killed at {self.shop.count('booking'):,} bookings")
+
+    def deploy(self, name):
+        """Send SIGTERM, and SIGKILL after a grace of 30 seconds."""
+        began = time.monotonic()
+        self.start_worker(name)
+        self.shutdowns.append(time.monotonic() - began)
+
+    def kill_whole(self, name):
+        """Freeze it first. If it is waiting for a message, Redis hands it the next one, which is then lost."""
+        self.shop.processes.running[name].send_signal(signal.SIGSTOP)
+        time.sleep(1)
+        self.shop.processes.kill(name)
+        self.killed["whole workers"] += 1
+        self.start_worker(name)
 
     def wait_for(self, number, kind):
         """Return False if the bookings or receipts stop coming. The verdict then names what is missing."""
         seen, seen_at = 0, time.monotonic()
-        while seen < number and time.monotonic() - seen_at < PATIENCE:
+        while seen < number and time.monotonic() - seen_at < LONGEST_SILENCE:
             time.sleep(1)
             count = self.shop.count(kind)
             if count > seen:
@@ -141,6 +157,8 @@ def run(folder, payments, release):
     print(
         f"\nCalls that hung: {list_counts(outage.bank.count_calls(None))}.\n"
         f"Calls over the rate limit: {list_counts(outage.bank.count_calls(429))}.\n"
+        f"Calls that failed: {list_counts(outage.bank.count_calls(500))}.\n"
+        f"Seconds from SIGTERM to the end of a worker: {[round(each) for each in outage.shutdowns]}.\n"
         f"Bookings by release: {list_counts(releases)}.\n"
         f"Killed: {list_counts(outage.killed)}.\n"
         f"Of {payments:,} payments: {', '.join(f'{len(intents):,} {name}' for name, intents in verdict.items())}."

@@ -5,6 +5,7 @@ from collections import Counter
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from math import inf
+from random import Random
 from threading import Lock, Thread
 from typing import NamedTuple
 from uuid import uuid4
@@ -24,6 +25,8 @@ class Bank:
         self.hangs = False
         self.seconds = 0.02
         self.calls_a_second = inf
+        self.error_rate = 0.0
+        self.random = Random(0)
         self.charges = {}
         self.calls = []
         self.calls_by_second = Counter()
@@ -34,7 +37,7 @@ class Bank:
         with self.lock:
             status = self.choose_status(sender)
             self.calls.append(Call(time.monotonic(), sender, status))
-            charges_silently = status is None and len(self.calls) % 2 == 0
+            charges_silently = status in (None, 500) and len(self.calls) % 2 == 0
             if status != 201 and not charges_silently:
                 return status, ""
             _, charge = self.charges.setdefault(key, (intent, str(uuid4())))
@@ -49,6 +52,8 @@ class Bank:
         self.calls_by_second[second] += 1
         if self.calls_by_second[second] > self.calls_a_second:
             return 429
+        if self.random.random() < self.error_rate:
+            return 500
         return 201
 
     def count_calls(self, status):

@@ -54,8 +54,8 @@ class Shop(Installation):
     def start_beat(self, release="new"):
         self.start("beat", "celery -A checkout.loaded beat --scheduler=celery.beat.Scheduler", release)
 
-    def start_worker(self, name, release="new", *, processes, queues="celery"):
-        options = f"-n {name} -c {processes} -Q {queues} --prefetch-multiplier=1 --without-mingle --without-gossip"
+    def start_worker(self, name, release="new", *, processes):
+        options = f"-n {name} -c {processes} --prefetch-multiplier=1 --without-mingle --without-gossip"
         self.start(name, f"celery -A checkout.loaded worker {options}", release)
 
     def take_payments(self, intents):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 from celery import shared_task
+from celery.signals import worker_shutting_down
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.functions import once
@@ -32,3 +34,8 @@ def staged(order, staged_id):
 @once(key="{order}", mode=IdempotencyMode.ATOMIC)
 def place(order):
     stage(staged, order)
+
+
+@worker_shutting_down.connect
+def announce_shutdown(**_):
+    os.write(2, b"The tasks know of the shutdown.\n")  # The receiver of the package was connected before.

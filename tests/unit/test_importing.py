@@ -34,12 +34,14 @@ from django_idempotency.schedules import beat_schedule
 KeyRouter('shop')
 policy = IdempotencyPolicy(mode=IdempotencyMode.LEASED, outcomes=OutcomeRules(by_status={402: Decision.RELEASE}),
     fingerprint=FingerprintRules(exclude=['sent_at']), body_codec=BodyCodec(bytes, bytes))
-print(policy.mode.value, *sorted(beat_schedule()))
+print(policy.mode.value, *beat_schedule(make_partitions_every=None, prune_every=None))
 print(sorted({'django', 'rest_framework', 'psycopg', 'celery'} & set(sys.modules)))
+beat_schedule()  # Its crontabs need Celery.
+print('django.conf' in sys.modules)
 """
     ran = python(script)
     assert ran.stderr == ""
-    assert ran.stdout == "leased idempotency-make_partitions idempotency-prune idempotency-sweep\n[]\n"
+    assert ran.stdout == "leased idempotency-sweep\n[]\nFalse\n"
 
 
 @pytest.mark.full

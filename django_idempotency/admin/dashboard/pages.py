@@ -23,10 +23,18 @@ from ...monitoring.broken_clients import find_signs
 from ...monitoring.gauges import ClaimsInFlight, count_claims
 from ...monitoring.incident import UnfinishedGroup, group_unfinished
 from ...monitoring.trend import find_trend
-from ...recovery.display import ON_SCREEN, describe_caller, describe_request, format_duration
-from ...recovery.incident_texts import count_waiting, describe_group, describe_trend, name_columns, write_headlines
+from ...recovery.display import CAUSE_LABELS, ON_SCREEN, describe_caller, describe_request, format_duration
+from ...recovery.incident_texts import (
+    count_waiting,
+    describe_group,
+    describe_trend,
+    name_columns,
+    write_headlines,
+    write_notices,
+)
 from ...storage.transaction_state import time_limit
-from ..base import KeyPages, database_of, databases_of
+from ..base import database_of, databases_of
+from ..resume_pages import ResumePages
 from . import data, figures
 from .figures import format_number
 from .series import DEFAULT, RANGES, Range, find_peaks
@@ -41,7 +49,7 @@ HEADLINES_AT_ONCE = 3
 """The table below them has all."""
 
 
-class DashboardPages(KeyPages):
+class DashboardPages(ResumePages):
     def dashboard(self, request: HttpRequest) -> HttpResponse:
         alias = self._open(request)
         with time_limit(alias):
@@ -50,6 +58,7 @@ class DashboardPages(KeyPages):
         context = {
             "title": _("Dashboard of idempotency keys"),
             "alias": alias,
+            "may_resume": self.has_resume_permission(request),
             "databases": _offer_databases(request, alias),
             "outbox_url": address("outbox"),
             "store_url": address("store"),
@@ -118,6 +127,8 @@ def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, A
     waiting = count_waiting(groups)
     context: dict[str, Any] = {
         "headlines": write_headlines(groups)[:HEADLINES_AT_ONCE],
+        "notices": write_notices(alias, groups),
+        "review_groups": _describe_review_groups(groups, address),
         "columns": name_columns(),
         "groups": [(describe_group(group), address("changelist", **_select(group))) for group in groups],
     }
@@ -129,6 +140,24 @@ def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, A
         readings[int(now // 60)] = waiting
         context["backlog_charts"] = [_draw_backlog(RANGES[slug], readings, now) for slug in ("1h", "24h")]
     return context
+
+
+def _describe_review_groups(groups: Sequence[UnfinishedGroup], address: Callable[..., str]) -> list[dict[str, str]]:
+    """Return a row for each cause, if too many keys need a decision to list them one by one."""
+    if sum(group.needs_review for group in groups) <= CLAIMS_AT_ONCE:
+        return []
+    rows = []
+    for group in groups:
+        if group.needs_review:
+            row = {
+                "number": format_number(group.needs_review),
+                "names": f"{group.operation} {group.system}",
+                "cause": str(CAUSE_LABELS[group.cause]),
+                "list_url": address("changelist", state="needs_review", **_select(group)),
+                "resume_url": address("resume", state="needs_review", **_select(group)),
+            }
+            rows.append(row)
+    return rows[:CLAIMS_AT_ONCE]
 
 
 def _select(group: UnfinishedGroup) -> dict[str, str]:

@@ -95,7 +95,7 @@ def test_where_nothing_is_wrong_it_says_so(viewer):
 
 def test_what_an_operator_has_to_do_is_no_alarm_about_a_request(viewer):
     page = viewer.get(PAGE)
-    assert "No request needs you, but the store does" in text(page)
+    assert "An operator should look at this" in text(page)
     assert "No sweep is known" in text(page)
     assert "No sweep is known" in text(viewer.get(STORE))
 

@@ -70,6 +70,7 @@ def test_status_the_dashboard_and_prometheus_name_the_bank_and_count_what_a_swee
         "unfinished_waiting": 508,
         "unfinished_due": 499,
         "unfinished_needs_review": 2,
+        "unfinished_given_up_soon": 0,
         "unfinished_oldest_seconds": pytest.approx(10_800, abs=60),
         "unfinished_resend_seconds": pytest.approx(21_600, abs=60),
     }

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import connections
 from django.utils import timezone
 
@@ -18,14 +18,15 @@ from django_idempotency import tasks
 from django_idempotency.claims import slots
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
 from django_idempotency.operations import Declined, NotExecuted, System
-from django_idempotency.recovery import pauses, sweeping
+from django_idempotency.recovery import pauses, sweeping, taking, time_limit
 from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
 from django_idempotency.schedules import beat_schedule
+from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage import backlog
 from django_idempotency.storage.ages import claims_in_flight
 from django_idempotency.storage.causes import SLOT_SCOPE
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.backends import on_postgres
+from tests.support.backends import on_both_stores, on_postgres
 
 pytestmark = pytest.mark.wide
 
@@ -47,6 +48,8 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch):
     monkeypatch.setattr(sweeping, "time", clock := Clock())
+    monkeypatch.setattr(taking, "time", clock)
+    monkeypatch.setattr(time_limit, "time", clock)
     return clock
 
 
@@ -126,14 +129,23 @@ class TestWidth:
         run(workshop, concurrency=8, start_helper=start)
         assert widths[:4] == [1, 2, 4, 8]
 
-    @pytest.mark.parametrize("failure", [TimeoutError, NotExecuted])
-    def test_a_system_that_fails_loses_its_helper_and_gets_no_other(self, workshop, clock, failure):
+    @pytest.mark.parametrize(("failure", "attempts"), [(TimeoutError, 3), (NotExecuted, 1)])
+    def test_a_system_that_fails_loses_its_helper_and_gets_no_other(self, workshop, clock, failure, attempts):
         bank, start = stuck(workshop, 8), Mock(return_value=True)
         claims = Sweep(workshop.alias, 60, 8, start).run()
         next(claims)
         bank.side_effect = failure
-        assert len(list(help_with(*start.call_args.args))) == 1
-        assert (len(list(claims)), start.call_count) == (6, 1)
+        assert len(list(help_with(*start.call_args.args))) == attempts
+        assert (len(list(claims)), start.call_count) == (7 - attempts, 1)
+
+    def test_single_errors_neither_end_a_helper_nor_stop_the_doubling(self, workshop):
+        start = Mock(return_value=True)
+        stuck(workshop, 16, then=[TimeoutError, "paid"] * 8)
+        claims = Sweep(workshop.alias, 60, 8, start).run()
+        for _ in range(6):
+            next(claims)
+        assert start.call_count == 7
+        assert len(list(help_with(*start.call_args.args))) == 10
 
     def test_calls_that_are_given_up_do_not_count_as_answers(self, workshop):
         stuck(workshop, 4, first=NotExecuted)
@@ -160,6 +172,53 @@ class TestWidth:
         start = Mock()
         assert run(workshop, concurrency=8, start_helper=start) == {"postponed": 2, "finished": 6}
         assert (round(clock.now), start.call_count) == (3, 2)
+
+
+@on_both_stores
+class TestDeadlines:
+    def declare(self, workshop, bank, **options):
+        def pay(op, number):
+            with suppress(Declined):
+                op.call("charge", lambda _: bank(options), system=System("bank"))
+            return op.finish(dict)
+
+        return workshop.declare(pay, downstream_takes_keys=True, systems=[System("bank")], **options)
+
+    @pytest.mark.parametrize("by_helper", [False, True])
+    def test_the_nearest_deadline_goes_ahead_of_an_older_backlog(self, workshop, monkeypatch, by_helper):
+        monkeypatch.setattr(backlog, "_SEARCHED_AT_EACH_END", 4)
+        bank = Mock(side_effect=TimeoutError, return_value="paid")
+        begin(workshop, self.declare(workshop, bank), 10)
+        bank.side_effect = NotExecuted
+        soon, later = {"give_up_after": timedelta(minutes=10)}, {"give_up_after": timedelta(hours=1)}
+        for options in (later, soon, later):
+            begin(workshop, self.declare(workshop, bank, **options), 1)
+        bank.reset_mock(side_effect=True)
+        if by_helper:
+            list(help_with(sweeping.Assignment(workshop.alias, "system:bank", 0.0, 60)))
+        else:
+            run(workshop)
+        assert [call.args[0] for call in bank.mock_calls] == [soon, later, later] + [{}] * 10
+
+    def test_status_says_how_many_calls_will_be_given_up_and_each_is_counted_then(self, workshop):
+        def status():
+            with suppress(CommandError):
+                call_command("idempotency", "status", stdout=(out := StringIO()))
+            return out.getvalue()
+
+        bank = Mock(side_effect=NotExecuted)
+        begin(workshop, self.declare(workshop, bank), 2)
+        begin(workshop, self.declare(workshop, bank, give_up_after=timedelta(hours=1)), 1)
+        assert "within five minutes, unless they get through: 2." in status()
+        heard = []
+
+        def hear(endpoint, **_):
+            heard.append(endpoint)
+
+        counted.connect(hear, sender=RequestOutcome.GIVEN_UP)
+        let_time_pass(workshop.alias, timedelta(hours=1))
+        assert run(workshop) == {"finished": 3}
+        assert len(heard) == 3
 
 
 class TestPauses:
@@ -298,6 +357,33 @@ class TestCeleryMessages:
         stuck(workshop, 8, then=clock.hang)
         assert self.deliver() == {"postponed": 6}
         assert (self.deliver(self.messages.pop()), self.messages) == ({"postponed": 2}, [])
+
+    def test_neither_a_sweep_nor_its_helper_takes_a_key_whose_call_the_time_limit_would_cut(self, workshop, clock):
+        stuck(workshop, 8, then=lambda _: clock.sleep(9))
+        assert self.deliver(timelimit=(30, 25)) == {"finished": 2}
+        helper, *_, successor = self.messages
+        assert self.deliver(helper, timelimit=(30, 25)) == {"finished": 2}
+        assert self.deliver(successor, timelimit=(30, 25)) == {"finished": 2}
+
+    def test_a_later_call_that_does_not_fit_is_left_to_the_next_sweep(self, workshop, clock):
+        bank = Mock(side_effect=NotExecuted)
+
+        def pay(op, number):
+            for step in ("authorise", "capture", "payout"):
+                op.call(step, bank)
+            return op.finish(dict)
+
+        begin(workshop, workshop.declare(pay), 1)
+        bank.side_effect = lambda _: clock.sleep(9)
+        assert (self.deliver(timelimit=(30, 25)), clock.now) == ({"postponed": 1}, 18)
+        let_time_pass(workshop.alias, timedelta(minutes=1))
+        assert (self.deliver(timelimit=(30, 25)), clock.now) == ({"finished": 1}, 27)
+
+    def test_if_no_call_fits_each_task_makes_one_and_the_log_says_so(self, workshop, clock, caplog):
+        stuck(workshop, 2)
+        assert self.deliver(timelimit=(8, 5)) == {"finished": 1}
+        assert self.deliver(self.messages.pop(), timelimit=(8, 5)) == {"finished": 1}
+        assert caplog.text.count("has a time limit of 5 s, but a call may take 10 s") == 1
 
     def test_an_eager_sweep_sends_nothing(self, workshop):
         stuck(workshop, 4)

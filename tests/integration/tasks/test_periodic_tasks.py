@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from collections import Counter
+from datetime import datetime, timedelta, timezone
 from unittest.mock import Mock
 
 import pytest
 from celery import Celery
-from celery.schedules import maybe_schedule
+from celery.beat import ScheduleEntry
+from celery.schedules import crontab
 from celery.signals import worker_process_shutdown
 from django.db import connection
 
@@ -132,11 +134,11 @@ def test_a_process_of_a_worker_writes_its_counts_before_it_ends(monkeypatch):
 
 class TestSchedule:
     def test_it_names_tasks_that_there_are(self):
-        due = {entry["task"]: maybe_schedule(entry["schedule"]).run_every for entry in beat_schedule().values()}
+        due = {entry["task"]: entry["schedule"] for entry in beat_schedule().values()}
         assert due == {
             tasks.sweep.name: timedelta(minutes=1),
-            tasks.make_partitions.name: timedelta(hours=6),
-            tasks.prune.name: timedelta(hours=1),
+            tasks.make_partitions.name: crontab(minute=7, hour="*/6"),
+            tasks.prune.name: crontab(minute=7),
         }
 
     def test_a_project_says_how_often_and_how_they_are_sent(self):
@@ -148,7 +150,7 @@ class TestSchedule:
                 "task": "django_idempotency.tasks.sweep",
                 "schedule": timedelta(seconds=5),
                 "kwargs": {"database": None},
-                "options": {"expires": 600.0, "queue": "low"},
+                "options": {"expires": 600.0, "expire_seconds": 600, "queue": "low"},
             }
         }
 
@@ -166,8 +168,25 @@ class TestSchedule:
             beat_schedule(databases="default")
 
     def test_messages_that_nobody_took_do_not_pile_up(self):
-        for entry in beat_schedule(sweep_every=timedelta(hours=1)).values():
-            assert timedelta(seconds=entry["options"]["expires"]) >= entry["schedule"]
+        entries = beat_schedule(sweep_every=timedelta(hours=1)).values()
+        assert [entry["options"]["expires"] for entry in entries] == [3600, 6 * 3600, 3600]
+
+    def test_a_crontab_is_accepted(self):
+        nightly = crontab(minute=0, hour=3)
+        assert beat_schedule(prune_every=nightly)["idempotency-prune"]["schedule"] is nightly
+
+    def test_a_beat_that_starts_afresh_every_40_minutes_sends_all_tasks(self):
+        sent = Counter()
+        app = Celery(set_as_current=False)
+        for minute in range(12 * 60):
+            app.now = Mock(return_value=datetime(2027, 1, 1, tzinfo=timezone.utc) + timedelta(minutes=minute))
+            if minute % 40 == 0:
+                entries = {name: ScheduleEntry(app=app, **entry) for name, entry in beat_schedule().items()}
+            for name, entry in entries.items():
+                if entry.is_due().is_due:
+                    sent[name] += 1
+                    entries[name] = next(entry)
+        assert (sent["idempotency-prune"], sent["idempotency-make_partitions"]) == (12, 2)
 
 
 @pytest.mark.parametrize(

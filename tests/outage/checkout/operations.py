@@ -5,15 +5,12 @@ from urllib.request import Request, urlopen
 from django.conf import settings
 from django.db import transaction
 from shop.models import Effect
-from shop.tasks import app, send_receipt
+from shop.tasks import send_receipt
 from shop.traps import pass_trap
 
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, NotExecuted, System, operation
 from django_idempotency.outbox import stage
-
-# Here, because the sweep command sends receipts too, and imports only this module.
-app.conf.task_routes = {"shop.tasks.send_receipt": {"queue": "receipts"}}
 
 BANKS = {
     "troubled": System("troubled"),

@@ -1,3 +1,5 @@
+from datetime import timedelta
+
 from celery import Celery, Task
 from django.conf import settings
 from django.db import transaction
@@ -14,7 +16,7 @@ app.conf.update(worker_lost_wait=1, worker_proc_alive_timeout=60)
 protect = once(key="{staged_id}") if settings.PROTECTED else transaction.atomic
 
 
-@app.task(base=IdempotentTask if settings.PROTECTED else Task)
+@app.task(base=IdempotentTask if settings.PROTECTED else Task, resend_after=timedelta(seconds=30))
 @protect
 def send_receipt(intent, staged_id):
     Effect.objects.create(intent=intent, kind="receipt")

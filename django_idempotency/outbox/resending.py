@@ -1,0 +1,99 @@
+"""Send a task with ``resend_after`` again if no worker has reported on it. Its message may be lost."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ..models import StagedTask
+from ..storage import sent_tasks, staged_tasks
+from ..storage.errors import error_class
+from .queues import Message
+from .sending import BATCH_SECONDS, read_message
+from .threads import send_within
+
+logger = logging.getLogger("django_idempotency")
+
+_NO_REPORT = "No worker has reported that it ran."
+
+_UNREADABLE_FOR = 3600.0
+"""Seconds within which a deployment may still bring the task, or the key to decrypt it."""
+
+
+class _Copy(NamedTuple):
+    row: StagedTask
+    message: Message
+    require_empty_queue: Message
+    next_pause: float
+
+
+def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
+    """Send copies, and count ``tasks_resent``. Call this once in a sweep.
+
+    An overdue message may just wait in a long queue. So unless its queue is empty, a task gets only one copy: that of
+    the message which is overdue the longest, and so the most likely to be lost.
+    """
+    if not staged_tasks.has_any(alias):
+        return Counter()
+    sent = 0
+    for name in sent_tasks.find_overdue_names(alias):
+        copies = _take_copies(alias, name, limit=1)
+        if not copies:
+            continue
+        is_empty = send_within(BATCH_SECONDS, [copies[0].require_empty_queue]) == [None]
+        while copies:
+            confirmed = _send(alias, copies)
+            sent += confirmed
+            if not is_empty or confirmed < len(copies) or should_stop():
+                break
+            copies = _take_copies(alias, name, limit=staged_tasks.BATCH)
+    return Counter(tasks_resent=sent) if sent else Counter()
+
+
+def _take_copies(alias: str, name: str, *, limit: int) -> list[_Copy]:
+    copies = []
+    for _ in range(staged_tasks.BATCH):  # Rows that are given up must not use up the turn of this task.
+        overdue = sent_tasks.take_overdue(alias, name, limit=limit)
+        for row, waited in overdue.items():
+            if copy := _prepare_copy(alias, row, waited):
+                copies.append(copy)
+        if copies or not overdue:
+            break
+    return copies
+
+
+def _prepare_copy(alias: str, row: StagedTask, waited: float) -> _Copy | None:
+    try:
+        _, message = read_message(row)
+    except Exception as error:  # noqa: BLE001 - recorded with the task
+        if waited > _UNREADABLE_FOR:
+            _give_up(alias, row, error_class(error))
+        return None
+    if not isinstance(message, Message) or not message.resending or waited > message.resending.longest_wait:
+        _give_up(alias, row, _NO_REPORT)
+        return None
+    return _Copy(
+        row,
+        Message(message.resending.send_copy, message.broker),
+        Message(message.resending.require_empty_queue, message.broker),
+        next_pause=max(waited, message.resending.first_pause),  # So the pauses double.
+    )
+
+
+def _send(alias: str, copies: list[_Copy]) -> int:
+    errors = send_within(BATCH_SECONDS, [copy.message for copy in copies])
+    for copy, error in zip(copies, errors, strict=False):
+        row = copy.row
+        if error is None:
+            logger.info("The task %s (%s) is sent again: no worker has reported that it ran.", row.name, row.pk)
+            sent_tasks.wait_longer(sent_tasks.select_unreported(alias, row), copy.next_pause)
+        else:
+            logger.warning("The task %s (%s) could not be sent again: %s", row.name, row.pk, error_class(error))
+    return errors.count(None)
+
+
+def _give_up(alias: str, row: StagedTask, reason: str) -> None:
+    if sent_tasks.give_up(sent_tasks.select_unreported(alias, row), reason):
+        logger.error("The task %s (%s) is not sent again: %s", row.name, row.pk, reason)

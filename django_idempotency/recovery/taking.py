@@ -1,0 +1,62 @@
+"""Take the due claims of one system. Those that would be declined after ``give_up_after`` come first."""
+
+from __future__ import annotations
+
+import random
+import time
+from uuid import UUID
+
+from ..conf import current
+from ..core.operations import CallOptions
+from ..core.states import Record
+from ..discovery.operations import load_operations
+from ..storage import backlog, store_for
+
+_LOOK_EVERY = 2.0
+"""Seconds after which the deadlines are read again."""
+
+
+class DueClaims:
+    """Each sweep and each helper has its own."""
+
+    def __init__(self, alias: str, system: str) -> None:
+        self.alias = alias
+        self.system = system
+        self._options = _find_options(system)
+        self.longest_timeout = max((each.timeout.total_seconds() for each in self._options.values()), default=0.0)
+        self._urgent: list[UUID] = []
+        self._next_look = 0.0
+
+    def take(self, owner_token: UUID, *, place: float) -> Record | None:
+        lease = current().LEASE.total_seconds()
+        record = self._take_urgent(owner_token, lease)
+        return record or backlog.take_due(self.alias, self.system, owner_token, lease=lease, place=place)
+
+    def _take_urgent(self, owner_token: UUID, lease: float) -> Record | None:
+        if self._options and time.monotonic() >= self._next_look:
+            give_up_after = {name: each.give_up_after.total_seconds() for name, each in self._options.items()}
+            self._urgent = backlog.find_urgent(self.alias, self.system, give_up_after)
+            self._next_look = time.monotonic() + _LOOK_EVERY
+        # Other sweepers have the same list. After each claim that one of them has got, choose from more of it.
+        for among in (1, 4, 16, 64, 256):
+            if not self._urgent:
+                return None
+            position = random.randrange(min(among, len(self._urgent)))  # noqa: S311 - no secret
+            record_id = self._urgent.pop(position)
+            if not self._urgent:
+                self._next_look = 0.0  # There may be more.
+            record = store_for(self.alias).take_if_stale(record_id, owner_token, lease=lease, stale_after=0.0)
+            if record is not None:
+                return record
+        self._next_look = 0.0
+        return None
+
+
+def _find_options(system: str) -> dict[str, CallOptions]:
+    """Return the options with which each operation calls this system of the backlog."""
+    found = {}
+    for operation, definition in load_operations().items():
+        for name, options in definition.systems.items():
+            if backlog.name_system(operation, name) == system:
+                found[operation] = options
+    return found

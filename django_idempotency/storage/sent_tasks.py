@@ -1,0 +1,64 @@
+"""Staged tasks that are sent, and stay until a worker has run them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from django.db import transaction
+from django.db.models import F, QuerySet, Value
+
+from ..models import StagedTask
+from .ages import span
+from .base import NEVER, as_kept
+from .dialects import Later, Now
+
+if TYPE_CHECKING:
+    Tasks = QuerySet[StagedTask]
+
+_LEFT_TO_SWEEPER = 60.0
+
+
+def select(alias: str, staged_id: UUID) -> Tasks:
+    return StagedTask.objects.using(alias).filter(pk=staged_id)
+
+
+def select_unreported(alias: str, row: StagedTask) -> Tasks:
+    """Select a row unless a worker has reported on it since it was read. A worker may be faster than the sender."""
+    as_read: dict[str, Any] = {"expected_at": row.expected_at, "failures": row.failures}
+    return select(alias, row.pk).filter(**as_read)
+
+
+def expect(rows: Tasks, *, countdown: float, pause: float) -> int:
+    """Note that a message is on its way. It counts as lost ``pause`` seconds after its countdown."""
+    return rows.update(
+        due_at=as_kept(NEVER),  # Sweepers of earlier releases would send and delete it.
+        expected_at=Later(Now(), Value(countdown)),
+        resend_at=Later(Now(), Value(countdown + pause)),
+        last_error="",
+    )
+
+
+def wait_longer(rows: Tasks, seconds: float) -> None:
+    rows.update(resend_at=Later(Now(), Value(seconds)))
+
+
+def give_up(rows: Tasks, reason: str) -> int:
+    return rows.update(due_at=as_kept(NEVER), resend_at=None, failures=F("failures") + 1, last_error=reason)
+
+
+def find_overdue_names(alias: str) -> list[str]:
+    return list(_select_overdue(alias).values_list("name", flat=True).distinct())
+
+
+def take_overdue(alias: str, name: str, *, limit: int) -> dict[StagedTask, float]:
+    """Return tasks with the seconds for which each has been expected, and hide them from other sweepers for a while."""
+    overdue = _select_overdue(alias).filter(name=name).annotate(waited=span(Now(), F("expected_at")))
+    with transaction.atomic(using=alias):
+        rows = list(overdue.select_for_update(skip_locked=True).order_by("resend_at")[:limit])
+        wait_longer(StagedTask.objects.using(alias).filter(pk__in=[row.pk for row in rows]), _LEFT_TO_SWEEPER)
+    return {row: row.waited.total_seconds() for row in rows}
+
+
+def _select_overdue(alias: str) -> Tasks:
+    return StagedTask.objects.using(alias).filter(resend_at__lte=Now())

@@ -1,0 +1,144 @@
+"""Staged tasks with ``resend_after``, on real brokers. The test is the worker, so that it can lose a message."""
+
+from datetime import timedelta
+from unittest.mock import Mock
+
+import pytest
+from celery import Celery
+from celery.app.trace import build_tracer
+from celery.signals import task_revoked
+from django.db.models import F
+from django.urls import reverse
+from django.utils import timezone
+
+from django_idempotency.functions import once
+from django_idempotency.models import IdempotencyKey, StagedTask
+from django_idempotency.outbox import stage, staging
+from django_idempotency.outbox.sending import Patience
+from django_idempotency.recovery.sweeping import Sweep
+from django_idempotency.storage.staged_tasks import measure_backlog
+from django_idempotency.tasks import IdempotentTask
+from tests.support.waiting import eventually
+
+mail = Mock(return_value=None)
+
+
+@once(key="{staged_id}")
+def receipt(staged_id):
+    mail()
+
+
+send_receipt = receipt  # Each test puts its task under the first name, where a sweeper looks for it.
+
+
+class Worker:
+    def __init__(self, queue):
+        self.queue = queue
+
+    def fetch(self):
+        return eventually(lambda: self.queue.get(no_ack=True), "a message arrives")
+
+    def run(self):
+        message = self.fetch()
+        args, kwargs, _ = message.decode()
+        request = {**message.headers, "delivery_info": message.delivery_info}
+        build_tracer(receipt.name, receipt, app=receipt.app)(request["id"], args, kwargs, request)
+
+
+@pytest.fixture
+def worker(committed, broker, monkeypatch):
+    mail.reset_mock(side_effect=True)
+    monkeypatch.setattr(staging, "Patience", lambda: Patience(60))  # for a busy machine
+    with Celery(set_as_current=False, fixups=[]) as app:
+        app.conf.update(broker_url=broker.url, broker_transport_options=broker.options, task_default_queue=broker.queue)
+        options = {"autoretry_for": (OSError,), "default_retry_delay": 3600, "resend_after": timedelta(minutes=5)}
+        task = app.task(send_receipt, base=IdempotentTask, shared=False, lazy=False, **options)
+        monkeypatch.setitem(globals(), "receipt", task)
+        with app.connection_for_read() as connection:
+            yield Worker(app.amqp.queues[broker.queue].bind(connection.default_channel))
+
+
+def sweep_after(minutes):
+    """Return how many copies a sweep sends."""
+    passed = timedelta(minutes=minutes)
+    StagedTask.objects.update(expected_at=F("expected_at") - passed, resend_at=F("resend_at") - passed)
+    sweep = Sweep("default")
+    sweep.send_last_tasks()
+    return sweep.tasks["tasks_resent"]
+
+
+def test_without_the_option_a_message_that_a_dying_worker_has_fetched_is_lost(worker):
+    receipt.resend_after = None
+    stage(receipt)
+    worker.fetch()
+    assert (sweep_after(60), StagedTask.objects.count(), worker.queue.get(), mail.call_count) == (0, 0, None, 0)
+
+
+def test_lost_messages_are_sent_again_under_their_ids_with_growing_pauses(worker):
+    ids = {stage(receipt) for _ in range(3)}
+    assert measure_backlog("default").staged == 0
+    for too_early, rest in [(3, 3), (4, 4), (12, 4)]:
+        assert {worker.fetch().headers["id"] for _ in ids} == ids
+        assert [sweep_after(too_early), sweep_after(rest)] == [0, 3]
+    for _ in ids:
+        worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (3, 0)
+
+
+def test_a_long_queue_gets_one_copy_which_does_nothing_even_after_the_retention(worker):
+    for _ in range(5):
+        stage(receipt)
+    assert sweep_after(60) == 1
+    for _ in range(5):
+        worker.run()
+    IdempotencyKey.objects.all().delete()
+    worker.run()
+    assert mail.call_count == 5
+
+
+def test_no_copy_is_sent_during_a_countdown(worker):
+    stage(receipt.s().set(countdown=2 * 86_400))
+    worker.fetch()
+    assert [sweep_after(48 * 60), sweep_after(6)] == [0, 1]
+
+
+def test_a_task_that_is_retrying_is_copied_only_if_its_retry_is_lost(worker):
+    mail.side_effect = OSError
+    stage(receipt)
+    worker.run()
+    worker.fetch()
+    assert [sweep_after(60), sweep_after(6)] == [0, 1]
+
+
+def test_a_task_that_has_failed_for_good_is_shown_and_can_be_sent_by_hand(worker, admin_client):
+    mail.side_effect = [LookupError("private"), None]
+    stage(receipt)
+    worker.run()
+    assert (sweep_after(60), measure_backlog("default").failed) == (0, 1)
+    page = admin_client.get(reverse("admin:django_idempotency_idempotencykey_outbox")).text
+    assert ["LookupError" in page, "Given up" in page, "private" in page] == [True, True, False]
+    StagedTask.objects.update(due_at=timezone.now())
+    sweep_after(0)
+    worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (2, 0)
+
+
+def test_a_run_that_an_old_worker_did_not_report_is_replayed(worker):
+    stage(receipt)
+    send_receipt(worker.fetch().headers["id"])
+    assert sweep_after(6) == 1
+    worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (1, 0)
+
+
+def test_no_copy_is_sent_once_the_record_of_an_unreported_run_may_soon_expire(worker):
+    stage(receipt)
+    send_receipt(worker.fetch().headers["id"])
+    assert (sweep_after(13 * 60), measure_backlog("default").failed) == (0, 1)
+
+
+@pytest.mark.parametrize("expired", [False, True])
+def test_a_revoked_or_expired_task_is_not_sent_again(worker, expired):
+    request = Mock(id=stage(receipt))
+    task_revoked.send(receipt, request=request, expired=expired, terminated=False, signum=None)
+    assert (sweep_after(60), StagedTask.objects.count()) == (0, expired)
