@@ -57,7 +57,8 @@ class Slot:
         with ExitStack() as stack:
             if connections[self.alias].vendor == "sqlite":
                 stack.enter_context(transaction.atomic(using=self.alias))
-                self.release()  # SQLite waits for other writers only if a transaction begins with a write.
+                # SQLite waits for other writers only if a transaction begins with a write. This one matches no row.
+                claims_in_flight(self.alias).filter(id=self.id, attempts=-1).update(attempts=1)
             return store_for(self.alias).claim_committed(row).verdict is Verdict.CLAIMED
 
     def release(self) -> bool:

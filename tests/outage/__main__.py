@@ -1,6 +1,6 @@
 """Let one of a shop's two banks hang, and then recover with beat and two Celery workers, all on 127.0.0.1.
 
-The bank comes back with a rate limit and errors. Workers are restarted and killed, beside an old sweeper.
+The bank comes back with a rate limit and errors. Workers are restarted and killed, once an old sweeper is gone.
 Ends with status 1 if a payment is doubled, lost, stuck, declined or held up by the other bank, or if a fault does not
 happen.
 """
@@ -83,8 +83,9 @@ class Outage:
         self.bank.error_rate = ERROR_RATE
         self.bank.hangs = False
         self.say("the other bank is back")
-        self.kill_workers()
         self.shop.processes.wait_until(lambda: self.bank.count_calls(429), "the rate limit is reached")
+        self.retire_old_sweeper()
+        self.kill_workers()
         self.bank.calls_a_second = RATE_LIMIT
         payments = len(self.intents)
         for booked in range(PAYMENTS_BETWEEN_KILLS, payments - PAYMENTS_BETWEEN_KILLS + 1, PAYMENTS_BETWEEN_KILLS):
@@ -94,6 +95,11 @@ class Outage:
         if self.wait_for(payments, "booking"):
             self.say("all are booked")
             self.wait_for(payments, "receipt")
+
+    def retire_old_sweeper(self):
+        """resend_after holds only once all processes know it. Release 0.4.0 deletes a task as soon as it is sent."""
+        self.shop.processes.stop("old-sweeper")
+        self.wait_for(self.shop.count("booking"), "receipt")
 
     def kill_workers(self):
         for trap in IN_VIEWS:
