@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from django_idempotency.schedules import beat_schedule
 
-from .demo.postgres import database_url
+from .demo.postgres import database_url_or_sqlite
 from .shop_settings import *  # noqa: F403
 from .shop_settings import CELERY_BROKER_TRANSPORT_OPTIONS, CELERY_BROKER_URL, IDEMPOTENCY, env
 
@@ -14,7 +14,7 @@ from .shop_settings import CELERY_BROKER_TRANSPORT_OPTIONS, CELERY_BROKER_URL, I
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="example_project.urls")
 
 # Unless DATABASE_URL is set, this starts a temporary PostgreSQL.
-database = env.db_url_config(database_url())
+database = env.db_url_config(database_url_or_sqlite())
 database["ATOMIC_REQUESTS"] = env.bool("ATOMIC_REQUESTS", default=False)
 database["CONN_MAX_AGE"] = env.int("CONN_MAX_AGE", default=0)
 if database["ENGINE"] == "django.db.backends.sqlite3":

@@ -23,6 +23,7 @@ from django.db import connection
 from django.db.models import QuerySet
 from django.utils import translation
 
+from example_project.demo.postgres import ON_SQLITE
 from tests.support import claim_paths
 
 DATABASE = pytest.StashKey[str]()
@@ -65,7 +66,9 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
-    """Name the seeds of a failed run. The header has one of them, but -q hides it."""
+    """Say what SQLite leaves out, and name the seeds of a failed run. -q hides the header."""
+    if connection.vendor == "sqlite":
+        terminalreporter.write_line(ON_SQLITE)
     seed = config.getoption("randomly_seed", default=None)
     if exitstatus == pytest.ExitCode.OK or seed is None:
         return

@@ -4,7 +4,7 @@
     python -m example_project.demo --verbose    # also prints each request and each check
     python -m example_project.demo --serve      # serves a checkout page and the admin, until Ctrl-C
 
-The demo starts its own PostgreSQL unless DATABASE_URL is set. At the end, it stops everything that it has started.
+The demo starts its own PostgreSQL unless you pass --database. At the end, it stops everything that it has started.
 """
 
 from __future__ import annotations
@@ -18,25 +18,46 @@ from typing import NoReturn
 
 from django.db import OperationalError
 
-from .postgres import PostgresUnavailable, database_url
+from .postgres import PostgresUnavailable, database_url_or_sqlite
 from .processor import ProcessorServer
 from .report import RED, Report, Scene
 from .serving import ApiServer, KillableApi
 
-PROCESSOR_TIMEOUT = 2
-"""In seconds. It is short to keep the demo quick: a claim becomes stale after twice this time."""
+SHORT_TIMEOUT = 2
+"""The seconds that a call gets where the bank is meant to hang."""
+
+PATIENT = {"PROCESSOR_TIMEOUT": "120", "IDEMPOTENCY_LEASE": "600", "GUNICORN_CMD_ARGS": "--timeout=0"}
+"""Limits that no slow machine reaches. A scene that needs an expired lease moves its end instead of waiting."""
+
+_OF_OTHER_PROJECTS = (
+    "ALLOWED_HOSTS",
+    "CELERY_",
+    "DATABASE_URL",
+    "PROMETHEUS_",
+    "ROOT_URLCONF",
+    "SECRET_KEY",
+    "STRIPE_",
+)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m example_project.demo", description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--verbose", action="store_true", help="print each request and each check")
     parser.add_argument("--serve", action="store_true", help="serve a page to try it on, and the admin, until Ctrl-C")
+    parser.add_argument("--database", metavar="URL", help="use this database, and leave tables and users in it")
     options = parser.parse_args()
+    _clear_environment()
+    if options.database:
+        os.environ["DATABASE_URL"] = options.database
+    if options.serve:
+        os.environ["PROCESSOR_TIMEOUT"] = str(SHORT_TIMEOUT)
+    else:
+        os.environ.update(PATIENT)
     # Turn SIGTERM into an exception, so that each "with" block stops its server.
     signal.signal(signal.SIGTERM, _exit_on_signal)
     try:
         print("Starting a database, a card processor and an API.", file=sys.stderr)
-        database_url()
+        database_url_or_sqlite()
         with ProcessorServer() as processor:
             _set_up_django(processor)
             if options.serve:
@@ -46,11 +67,18 @@ def main() -> int:
         print(error, file=sys.stderr)
         return 1
     except OperationalError as error:
-        print(f"The database of DATABASE_URL does not answer: {error}", file=sys.stderr)
+        print(f"The database does not answer: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         print("\nStopped.")
         return 128 + signal.SIGINT
+
+
+def _clear_environment() -> None:
+    """A shell often has the variables of the user's own project, whose database and broker must stay untouched."""
+    for name in list(os.environ):
+        if name.startswith(_OF_OTHER_PROJECTS):
+            del os.environ[name]
 
 
 def _run_scenes(processor: ProcessorServer, report: Report) -> int:
@@ -61,10 +89,11 @@ def _run_scenes(processor: ProcessorServer, report: Report) -> int:
     with (
         ApiServer({"ROOT_URLCONF": "example_project.demo.checkout.urls"}) as api,
         KillableApi("before_seal", "after_call/authorise", "before_hooks") as killable_api,
+        ApiServer({"PROCESSOR_TIMEOUT": str(SHORT_TIMEOUT)}, workers=1) as impatient_api,
     ):
         report.say(f"The card processor listens on {processor.url}")
         report.say(f"The API listens on {api.url}")
-        context = Context(report, api, killable_api, processor)
+        context = Context(report, api, killable_api, impatient_api, processor)
         scenes = Scenes(context)
         report.print_title("Without django-idempotency")
         report.run_scene(
@@ -104,7 +133,6 @@ def _set_up_django(processor: ProcessorServer) -> None:
     # Not random, because the database may have records from an earlier run.
     os.environ.setdefault("IDEMPOTENCY_ENCRYPTION_KEYS", "only-for-the-demo-and-known-to-everybody")
     os.environ["PROCESSOR_URL"] = processor.url
-    os.environ["PROCESSOR_TIMEOUT"] = str(PROCESSOR_TIMEOUT)
     # Keep emails in memory, so that the scenes can count them.
     os.environ["MAIL_BACKEND"] = "django.core.mail.backends.locmem.EmailBackend"
 

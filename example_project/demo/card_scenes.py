@@ -13,7 +13,6 @@ from django.db.models import QuerySet
 from django.utils import timezone
 
 from django_idempotency.models import IdempotencyKey, StagedTask
-from django_idempotency.recovery.sweeping import find_stale
 
 from ..payments.models import CardPayment
 from .client import Request
@@ -21,8 +20,8 @@ from .context import Context, Customer
 from .processor import Fault, Planned
 from .report import Scene
 
-WAIT_TIMEOUT = 60.0
-"""The longest wait for a claim to become stale or a task to become due, in seconds."""
+WAIT_TIMEOUT = 300.0
+"""The longest wait for a request to arrive or a task to become due, in seconds."""
 
 PAYMENTS_IN_OUTAGE = 12
 
@@ -70,7 +69,7 @@ class CardScenes:
         self.processor.plan(Planned(Fault.ERROR_AFTER_EFFECT, times=None))
         held = self.context.post(self.context.killable_api, self.bob, payment)
         self.check("503: the outcome is unknown", (held.status, held.problem) == (503, "outcome-unknown"), held)
-        time.sleep(held.retry_after)
+        self.context.expire_leases(payment)
         retry = self.context.post(self.context.killable_api, self.bob, payment)
         self.processor.clear()
         self.check("the retry looks the charge up, and books it", retry.status == 201, retry)
@@ -88,7 +87,8 @@ class CardScenes:
     def timed_out(self) -> None:
         payment = self.payment(self.bob, 35_00)
         self.processor.plan(Fault.SLOW)
-        held = self.context.post(self.context.killable_api, self.bob, payment)
+        held = self.context.post(self.context.impatient_api, self.bob, payment)
+        self.processor.until_held(1, within=WAIT_TIMEOUT)
         self.check("503: the outcome is unknown", (held.status, held.problem) == (503, "outcome-unknown"), held)
         self.check("and to come back with the same key", held.retry_after > 0, held.headers)
         key = IdempotencyKey.objects.filter(key=payment.key).first()
@@ -100,7 +100,7 @@ class CardScenes:
 
     def swept(self) -> None:
         self.say("A claim is stale when its lease is over, and a while after that.")
-        self._wait_until_stale()
+        self._make_stale()
         self._sweep()
         self.say("Now the slow request comes to its end, too late to count.")
         self.processor.resume()
@@ -138,7 +138,7 @@ class CardScenes:
 
     def drained(self) -> None:
         self.processor.clear()
-        self._wait_until_stale()
+        self._make_stale()
         backlog = [self._count_waiting()]
         while backlog[-1] and len(backlog) <= PAYMENTS_IN_OUTAGE:
             self._sweep("--limit=4")  # Small sweeps, to watch the backlog shrink.
@@ -156,14 +156,8 @@ class CardScenes:
         keys = [payment.key for _, payment in self.unfinished]
         return IdempotencyKey.objects.filter(key__in=keys, state="in_flight").count()
 
-    def _wait_until_stale(self) -> None:
-        deadline = time.monotonic() + WAIT_TIMEOUT
-        keys = {payment.key for _, payment in self.unfinished}
-        while time.monotonic() < deadline:
-            stale_keys = {record.key for record in find_stale("default", limit=1000)}
-            if keys <= stale_keys:
-                return
-            time.sleep(0.2)
+    def _make_stale(self) -> None:
+        self.context.expire_leases(*(payment for _, payment in self.unfinished))
 
     @staticmethod
     def _find_receipts(payment: Request) -> list[mail.EmailMessage]:

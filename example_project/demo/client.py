@@ -82,7 +82,7 @@ def send(url: str, body: bytes, headers: Sequence[tuple[str, str | bytes]]) -> A
     raw = [(name.encode(), force_bytes(value)) for name, value in headers]
     try:
         # Ignore HTTP_PROXY, because the API runs on this machine.
-        with httpx.Client(trust_env=False, timeout=30) as client:
+        with httpx.Client(trust_env=False, timeout=300) as client:
             response = client.post(url, content=body, headers=raw)
     except (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
         return Answer(0)

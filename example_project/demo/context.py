@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from datetime import timedelta
 from uuid import uuid4
+
+from django.db.models import F
+
+from django_idempotency.models import IdempotencyKey
 
 from ..payments import ledger
 from ..payments.factories import AccountFactory, TokenFactory
@@ -46,14 +51,23 @@ class Context:
     """The customers, the API that they call, and the card processor behind it.
 
     :param killable_api: a second server of the API, whose workers the scenes can kill.
+    :param impatient_api: a third one, whose calls to the processor soon time out.
     """
 
-    def __init__(self, report: Report, api: ApiServer, killable_api: KillableApi, processor: ProcessorServer) -> None:
+    def __init__(
+        self,
+        report: Report,
+        api: ApiServer,
+        killable_api: KillableApi,
+        impatient_api: ApiServer,
+        processor: ProcessorServer,
+    ) -> None:
         self.say = report.say
         self.check = report.check
         self.show = report.show
         self.api = api
         self.killable_api = killable_api
+        self.impatient_api = impatient_api
         self.alice = Customer("Alice")
         self.bob = Customer("Bob")
         self.carol = Customer("Carol")
@@ -93,6 +107,11 @@ class Context:
         lost = self.post(self.killable_api, customer, request)
         died = self.killable_api.was_killed_at(at)
         self.check("the worker died and the client heard nothing", lost.lost and died, lost)
+
+    def expire_leases(self, *requests: Request) -> None:
+        self.say("An hour passes for the lease.")
+        claims = IdempotencyKey.objects.filter(state="in_flight", key__in=[request.key for request in requests])
+        claims.update(lease_expires_at=F("lease_expires_at") - timedelta(hours=1))
 
     def check_replay(self, first: Answer, again: Answer) -> None:
         self.check("the next retry: the same status", first.status == again.status, f"{first}, then {again}")

@@ -6,8 +6,8 @@ DATABASE_URL to it, so that child processes (gunicorn workers, racing test proce
     IDEMPOTENCY_POSTGRES=16 python -m pytest        # on that version
     python -m example_project.postgres              # prints a URL and serves it until Ctrl-C
 
-It takes the PostgreSQL of Debian's packages if they are installed. Otherwise it installs one from conda-forge,
-once for each user, in a folder for caches.
+It takes a PostgreSQL from PATH or from Debian's packages. Otherwise it installs one from conda-forge, once for each
+user, in a folder for caches. If that fails too, the demo and the tests fall back to SQLite.
 
 The server is deleted when the process that started it (its owner) ends, even by SIGKILL. A keeper process does that:
 when its standard input closes, it stops the server and removes its directory. Each server has its own directory, port
@@ -21,6 +21,7 @@ import hashlib
 import hmac
 import os
 import pwd
+import re
 import secrets
 import shutil
 import signal
@@ -53,6 +54,8 @@ SETTINGS = {"max_connections": "500", "timezone": "UTC", "log_timezone": "UTC", 
 # a crash of PostgreSQL, though not of the machine.
 FAST_SETTINGS = {"fsync": "off", "full_page_writes": "off"}
 
+ON_SQLITE = "This run uses SQLite. It leaves out partitions, renewed leases, and requests that write at the same time."
+
 
 class PostgresUnavailable(RuntimeError):
     """There is no server; the message says why."""
@@ -68,6 +71,20 @@ def database_url(*, durable: bool = False) -> str:
         url = PostgresServer(durable=durable).url
         os.environ["DATABASE_URL"] = url
     return url
+
+
+def database_url_or_sqlite() -> str:
+    """Like ``database_url``, but without a PostgreSQL, use a temporary SQLite file."""
+    try:
+        return database_url()
+    except PostgresUnavailable as error:
+        if os.environ.get("CI") or os.environ.get("IDEMPOTENCY_POSTGRES"):
+            raise  # A green run must have tested what it was asked to.
+        print(f"{error}\n{ON_SQLITE}", file=sys.stderr)
+    folder = tempfile.mkdtemp(prefix="idempotency-sqlite-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    os.environ["DATABASE_URL"] = f"sqlite:///{folder}/db.sqlite3"
+    return os.environ["DATABASE_URL"]
 
 
 class PostgresServer:
@@ -119,16 +136,29 @@ class PostgresServer:
 
 def chosen_version() -> str:
     """Return IDEMPOTENCY_POSTGRES if it is set, or else the newest installed version, or else NEWEST_VERSION."""
-    installed = [int(binary.parts[-3]) for binary in DEBIAN.glob("*/bin/postgres")]
-    newest = max((version for version in installed if version >= OLDEST_VERSION), default=NEWEST_VERSION)
+    newest = max(map(int, _find_installed()), default=NEWEST_VERSION)
     return os.environ.get("IDEMPOTENCY_POSTGRES") or str(newest)
+
+
+def _find_installed() -> dict[str, Path]:
+    """Return the folder of the programs for each supported version."""
+    found = {binary.parts[-3]: binary.parent for binary in DEBIAN.glob("*/bin/postgres")}
+    initdb = shutil.which("initdb")
+    if initdb:
+        folder = Path(initdb).resolve().parent
+        said = subprocess.run([initdb, "--version"], capture_output=True, text=True, check=False).stdout
+        number = re.search(r"\d+", said)
+        # Homebrew's libpq has an initdb, but no server. For root, another user runs the server.
+        if number and (folder / "postgres").exists() and (os.geteuid() != 0 or _open_to_all(folder)):
+            found.setdefault(number[0], folder)
+    return {version: folder for version, folder in found.items() if float(version) >= OLDEST_VERSION}
 
 
 def find_binaries(version: str) -> Path:
     """Return the folder with initdb and postgres, after installing them where that is necessary."""
-    debian = DEBIAN / version / "bin"
-    if (debian / "postgres").exists():
-        return debian
+    installed = _find_installed()
+    if version in installed:
+        return installed[version]
     # A process of its own: the installer starts threads, and a process with threads must not fork.
     command = [sys.executable, "-m", "example_project.demo.conda_forge", "postgresql", version]
     installer = subprocess.run(
@@ -137,7 +167,7 @@ def find_binaries(version: str) -> Path:
     if installer.returncode:
         raise PostgresUnavailable(
             f"PostgreSQL {version} could not be installed from conda-forge. "
-            "Install it in another way, or set DATABASE_URL to a server that runs."
+            "Install it in another way, or set DATABASE_URL (for the demo, --database) to a server that runs."
         )
     return Path(installer.stdout.strip(), "bin")
 

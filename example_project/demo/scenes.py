@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from uuid import uuid4
@@ -17,7 +16,6 @@ from .context import OPENING_BALANCE, Context, Customer
 from .faultproxy import Fault, FaultProxy
 from .provider import make_signed_headers
 from .report import Scene
-from .serving import SHORT_LEASE
 
 
 class Scenes:
@@ -110,9 +108,8 @@ class Scenes:
         self.context.post_and_kill_worker(self.alice, capture, at="before_seal")
         early = self.context.post(self.context.killable_api, self.alice, capture)
         self.check("an early retry hears 409", early.status == 409 and early.problem == "in-progress", early)
-        told = f"and to come back within the lease (told: {early.retry_after} s)"
-        self.check(told, 0 < early.retry_after <= SHORT_LEASE, early.retry_after)
-        time.sleep(SHORT_LEASE)
+        self.check("and when to come back", early.retry_after > 0, early.retry_after)
+        self.context.expire_leases(capture)
         retry = self.context.post(self.context.killable_api, self.alice, capture)
         self.check("then the retry ran", retry.status == 200 and not retry.replayed, retry)
         self.context.check_replay(retry, self.context.post(self.context.killable_api, self.alice, capture))

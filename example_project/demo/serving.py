@@ -101,7 +101,7 @@ class ApiServer:
 
 
 class KillableApi(ApiServer):
-    """An API server with short leases, whose workers can be killed at a failpoint.
+    """An API server whose workers can be killed at a failpoint.
 
     :param points: the failpoints that ``kill_at`` accepts.
     """
@@ -112,7 +112,7 @@ class KillableApi(ApiServer):
         for point in points:
             self._marker(point).touch()
         armed = ",".join(f"{point}:kill@{self._marker(point)}" for point in points)
-        super().__init__({"IDEMPOTENCY_LEASE": str(SHORT_LEASE), "IDEMPOTENCY_FAILPOINTS": armed})
+        super().__init__({"IDEMPOTENCY_FAILPOINTS": armed})
 
     def __exit__(self, *exc_info: object) -> None:
         super().__exit__(*exc_info)

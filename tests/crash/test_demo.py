@@ -41,9 +41,9 @@ def start():
 
     def start(*arguments, **environment):
         process = subprocess.Popen(
-            [sys.executable, "-m", "example_project.demo", *arguments],
+            [sys.executable, "-m", "example_project.demo", f"--database={url}", *arguments],
             cwd=ROOT,
-            env={**os.environ, "DATABASE_URL": url, **environment},
+            env={**os.environ, **environment},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -142,8 +142,22 @@ def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
 
 
 def test_a_database_that_does_not_answer_is_said(start):
-    output, _ = (process := start(DATABASE_URL="postgres://me:secret@127.0.0.1:1/mine")).communicate(timeout=PATIENT)
+    output, _ = (process := start("--database=postgres://me:secret@127.0.0.1:1/mine")).communicate(timeout=PATIENT)
     assert process.returncode == 1
     assert "does not answer" in output
     assert "Traceback" not in output
     assert "secret" not in output
+
+
+def test_without_postgresql_it_passes_on_sqlite_and_ignores_the_users_database_and_broker(tmp_path):
+    script = (
+        "import runpy; from example_project.demo import postgres; "
+        "postgres.chosen_version = lambda: '99'; runpy.run_module('example_project.demo', run_name='__main__')"
+    )
+    users = {"DATABASE_URL": f"sqlite:///{tmp_path}/mine.sqlite3", "CELERY_BROKER_URL": "memory://localhost/"}
+    environment = {**os.environ, **users, "CI": "", "IDEMPOTENCY_POSTGRES": ""}
+    output = subprocess.check_output(
+        [sys.executable, "-c", script], cwd=ROOT, env=environment, stderr=subprocess.STDOUT
+    )
+    assert b"This run uses SQLite. It leaves out" in output
+    assert list(tmp_path.iterdir()) == []

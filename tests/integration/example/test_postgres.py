@@ -11,6 +11,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from example_project.demo import postgres
 from example_project.demo.postgres import PostgresServer, PostgresUnavailable
 from tests.support.waiting import eventually
 
@@ -71,3 +72,20 @@ def test_an_installation_counts_even_if_python_would_crash_while_it_shuts_down()
     )
     folder = subprocess.check_output([sys.executable, "-c", script, "postgresql", "18"], text=True)
     assert Path(folder.strip(), "bin", "postgres").exists()
+
+
+def test_an_initdb_on_the_path_is_found(monkeypatch, tmp_path):
+    folder = postgres.find_binaries("16")
+    monkeypatch.setattr(postgres, "DEBIAN", tmp_path)
+    monkeypatch.setenv("PATH", str(folder))
+    monkeypatch.delenv("IDEMPOTENCY_POSTGRES", raising=False)
+    assert postgres.chosen_version() == "16"
+
+
+@pytest.mark.parametrize("variable", ["CI", "IDEMPOTENCY_POSTGRES"])
+def test_ci_never_falls_back_to_sqlite(monkeypatch, variable):
+    monkeypatch.setattr(postgres, "chosen_version", lambda: "99")
+    monkeypatch.setenv("DATABASE_URL", "")
+    monkeypatch.setenv(variable, "99")
+    with pytest.raises(PostgresUnavailable):
+        postgres.database_url_or_sqlite()
