@@ -18,6 +18,7 @@ class IdempotencyConfig(AppConfig):
         from .conf import current, problems
         from .internals.django.handlers import watch_handlers
         from .management.migration_guard import refuse_to_drop_unfinished
+        from .management.without_migrations import replace_plain_tables
         from .monitoring import counting  # noqa: F401
         from .outbox.early_tasks import watch_queues
         from .retention import coverage
@@ -27,6 +28,7 @@ class IdempotencyConfig(AppConfig):
         # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
         logging.getLogger("django_idempotency").disabled = False
         pre_migrate.connect(refuse_to_drop_unfinished, sender=self)
+        post_migrate.connect(replace_plain_tables, sender=self)
         post_migrate.connect(layouts.adapt_after_migrate, sender=self)
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"

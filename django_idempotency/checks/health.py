@@ -113,7 +113,7 @@ def adjust_level(message: CheckMessage) -> CheckMessage:
     if occasion is Occasion.MIGRATION:
         return _copy_as(CheckWarning, message)
     if occasion is Occasion.TESTS and short_id(message) == "E032":
-        return _copy_as(CheckWarning, message)  # Tests that send no key need no migrations of this app.
+        return _copy_as(CheckWarning, message)  # Tests that send no key need no tables of this app.
     return message
 
 

@@ -7,7 +7,6 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.migrations.loader import MigrationLoader
 
 from ..conf import current
 from . import backlog_indexes, citus
@@ -43,22 +42,12 @@ def is_flat(alias: str) -> bool:
 def adapt_after_migrate(using: str, **_: Any) -> None:
     """A receiver of ``post_migrate``. Its errors fail the command, since keys would not be safe."""
     connection = connections[using]
-    if backlog_indexes.is_supported_mysql(connection):
-        _index_without_migrations(connection)
     if connection.vendor != "postgresql":
         return
     if is_flat(using):
         _flatten(connection)
     elif citus.is_installed(connection):
         citus.install_triggers(connection)
-
-
-def _index_without_migrations(connection: BaseDatabaseWrapper) -> None:
-    """Add what sweepers need to a table that was made from the model, as by ``pytest --no-migrations``."""
-    module, _ = MigrationLoader.migrations_module("django_idempotency")
-    if module is None and "idempotency_key" in connection.introspection.table_names():
-        with connection.schema_editor() as editor:
-            backlog_indexes.add_on_mysql(editor)
 
 
 def _flatten(connection: BaseDatabaseWrapper) -> None:

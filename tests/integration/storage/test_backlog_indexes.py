@@ -4,10 +4,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from django.apps import apps
 from django.core.management import CommandError, call_command
 from django.db import OperationalError, connections
 
 from django_idempotency.core.states import IdempotencyMode
+from django_idempotency.management.without_migrations import replace_plain_tables
 from django_idempotency.storage import backlog, backlog_indexes
 from django_idempotency.storage.layouts import adapt_after_migrate
 from tests.support.backends import on_mariadb
@@ -123,6 +125,6 @@ def test_a_migration_that_was_interrupted_after_the_columns_adds_the_indexes(wit
 @on_mariadb
 def test_a_table_that_was_made_without_migrations_can_be_swept(without_columns, settings):
     settings.MIGRATION_MODULES = {"django_idempotency": None}
-    adapt_after_migrate(without_columns.alias)
+    replace_plain_tables(apps.get_app_config("django_idempotency"), without_columns.alias)
     settings.MIGRATION_MODULES = {}
     assert backlog.NO_OPERATION in backlog.find_due_systems(without_columns.alias)

@@ -6,11 +6,12 @@ from functools import cache
 from importlib import import_module
 from unittest.mock import patch
 
+from django.apps import apps
 from django.contrib.auth.models import User
 from django.core.management import call_command
 from django.db import connection
 from django.db.models import F
-from django.test import Client
+from django.test import Client, override_settings
 from django.utils.timezone import now
 
 import django_idempotency
@@ -27,6 +28,19 @@ def source():
 def migrate():
     # With the checks, as on the command line: one that fails on an old schema would prevent its migration.
     call_command("migrate", verbosity=0, skip_checks=False)
+
+
+def sync_without_migrations(with_row=False):
+    """Make the tables as ``pytest --no-migrations`` does, and return how many counts they have."""
+    if with_row:
+        with connection.schema_editor() as editor:
+            editor.create_model(OutcomeCount)
+        OutcomeCount.objects.create(minute=now(), endpoint="old", outcome="new", n=1)
+    with override_settings(MIGRATION_MODULES={app.label: None for app in apps.get_app_configs()}):
+        for _ in range(2):
+            call_command("migrate", verbosity=0, run_syncdb=True)
+    _add_shop()
+    return OutcomeCount.objects.count()
 
 
 def sweep():
@@ -48,6 +62,10 @@ def send_tasks():
 
 def install():
     migrate()
+    _add_shop()
+
+
+def _add_shop():
     User.objects.create_user("ann")
     with connection.cursor() as cursor:
         cursor.execute(effects.TABLE)
