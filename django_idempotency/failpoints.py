@@ -50,7 +50,7 @@ class FailpointReached(Exception):
     """Raised by the action ``raise``."""
 
 
-_SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGSTOP}
+_SIGNALS = {"kill": "SIGKILL", "stop": "SIGSTOP"}
 _ACTIONS = (*_SIGNALS, "raise", "wait")
 
 _armed: dict[str, tuple[str, Path | None]] = {}
@@ -76,6 +76,8 @@ def arm(specification: str) -> None:
                 f"{VARIABLE}: {entry!r} is not point:action[@path] with a point of {', '.join(POINTS)} "
                 f"and an action of {', '.join(_ACTIONS)}."
             )
+        if action in _SIGNALS and not hasattr(signal, _SIGNALS[action]):
+            raise ValueError(f"{VARIABLE}: {action} needs the signals of POSIX. On Windows, use raise, or WSL.")
         if action == "wait" and not path:
             raise ValueError(f"{VARIABLE}: wait needs a path to meet at, as in {point}:wait@/tmp/here.")
         _armed[point] = action, Path(path) if path else None
@@ -95,7 +97,7 @@ def hit_failpoint(point: str, step: str | None = None) -> None:
     elif action == "raise" and _is_first(path):
         raise FailpointReached(point)
     elif action in _SIGNALS and _is_first(path):
-        os.kill(os.getpid(), _SIGNALS[action])
+        os.kill(os.getpid(), getattr(signal, _SIGNALS[action]))
 
 
 def _wait(path: Path) -> None:

@@ -13,7 +13,8 @@ def per_process(make: Callable[[], _T]) -> Callable[[], _T]:
     """Return a function that returns the object of the present process, and makes it if there is none."""
     # By the id of the process, because uWSGI forks without Python's hooks. The hook helps if an id is used again.
     made: dict[int, _T] = {}
-    os.register_at_fork(after_in_child=made.clear)
+    if hasattr(os, "register_at_fork"):  # Windows does not fork.
+        os.register_at_fork(after_in_child=made.clear)
 
     def get() -> _T:
         process = os.getpid()

@@ -30,12 +30,20 @@ _SNAKE_CASE_NAMES = (
 )
 _NAMES = {name.replace("_", ""): name for name in _SNAKE_CASE_NAMES}
 
+_OTHER_CREDENTIAL = re.compile(
+    r"(?P<ending>secret|password)$"
+    r"|(activation|auth[a-z]*|access|enrol+ment|init[a-z]*|invit[a-z]*|login|recovery|refresh|reset|setup|verification)"
+    r"token$"
+)
+"""Tokens that let somebody in. Many others, such as those of cards, devices and pages, only name something."""
+
 _NAMES_OF_WEB_TOKENS = ("access", "refresh")
 """Simple JWT uses these. They are common words, so the value decides."""
 
 _ABOUT_PAGES = {"continuation", "cursor", "next", "nextpage", "page", "pageinfo", "pagination", "paging", "previous"}
 _PARTS_OF_A_PAGE = {"results", "has_more", "hasMore", "page_size", "pageSize"}
 
+_LONGEST_NAME = 40
 _SHORTEST_SECRET = 6
 _SENTENCE_OR_MASK = re.compile(r"\s|\*\*\*|•|…|\.\.\.|redacted", re.IGNORECASE)
 _PREFIXES_OF_SECRETS = ("-----BEGIN ", "Bearer ", "Token ")
@@ -72,6 +80,9 @@ def _search_object(fields: dict[str, Any]) -> str | None:
             continue
         if name in _NAMES and _may_be_secret(value):
             return _NAMES[name]
+        other = _OTHER_CREDENTIAL.search(name[-_LONGEST_NAME:])
+        if other and _may_be_secret(value):
+            return other["ending"] or "token"
         if name in _NAMES_OF_WEB_TOKENS and str(value).startswith("eyJ"):  # '{"' in Base64
             return name
         found = _search(value)

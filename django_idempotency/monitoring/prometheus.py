@@ -6,7 +6,6 @@ from the databases when Prometheus asks. :func:`registry` has both.
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import sys
@@ -163,7 +162,9 @@ def _observe(sender: object, *, outcome: RequestOutcome, endpoint: str, age: flo
 def _reserve_file_name() -> str:
     """Return the first name for files of metrics that no running command has. Its lock ends with the process."""
     folder = Path(os.environ["PROMETHEUS_MULTIPROC_DIR"])
-    with suppress(OSError):  # Metrics must not keep a command from starting.
+    with suppress(ImportError, OSError):  # Metrics must not keep a command from starting. Windows has no fcntl.
+        import fcntl
+
         for number in count():
             name = f"idempotency-{os.getuid()}-{number}"  # One user may not write to the files of another.
             lock = os.open(folder / f"{name}.lock", os.O_CREAT | os.O_RDWR, 0o600)

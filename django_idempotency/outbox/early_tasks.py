@@ -6,8 +6,9 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import partial
+from functools import partial, wraps
 from importlib import import_module
+from threading import Event
 from typing import Any
 
 from django.apps import apps
@@ -21,6 +22,8 @@ from ..scopes import written_to
 
 is_staging: ContextVar[bool] = ContextVar("django_idempotency_is_staging", default=False)
 """Whether ``stage()`` is building a message. Celery sends its signal then, although nothing is published."""
+
+_watches_eager = Event()
 
 _HUEY_APP = "huey.contrib.djhuey"
 
@@ -47,6 +50,22 @@ def watch_queues() -> None:
         import_module("django_q.signals").pre_enqueue.connect(_check_django_q_task)
 
 
+def watch_eager_tasks() -> None:
+    """For a rehearsal: tasks that the settings of tests run at once go to a broker in production."""
+    _watches_eager.set()
+    with suppress(ModuleNotFoundError):
+        task_class = import_module("celery").Task
+        apply_async = task_class.apply_async
+
+        @wraps(apply_async)
+        def check_and_apply(task: Any, /, *args: Any, **kwargs: Any) -> Any:
+            if task.app.conf.task_always_eager:
+                _check_celery_task(task.name)
+            return apply_async(task, *args, **kwargs)
+
+        task_class.apply_async = check_and_apply
+
+
 def _check_celery_task(sender: str, headers: Mapping[str, object] | None = None, **_: object) -> None:
     """Celery sends no signal for an eager task."""
     claim = _find_uncommitted_claim()
@@ -67,7 +86,7 @@ def _check_huey_task(_signal: str, task: Any) -> None:
 
 
 def _is_huey_immediate() -> bool:
-    return bool(sys.modules[_HUEY_APP].HUEY.immediate)
+    return bool(sys.modules[_HUEY_APP].HUEY.immediate) and not _watches_eager.is_set()
 
 
 def _check_django_task(sender: type, task_result: Any, **_: object) -> None:
@@ -92,9 +111,13 @@ def _is_safe_backend(backend: type, alias: str) -> bool:
 
 def _check_django_q_task(task: Mapping[str, Any], **_: object) -> None:
     claim = _find_uncommitted_claim()
-    if claim is None or task.get("sync"):
+    if claim is None:
         return
-    broker_alias = import_module("django_q.conf").Conf.ORM
+    settings = import_module("django_q.conf").Conf
+    is_sync_for_tests = settings.SYNC and _watches_eager.is_set()
+    if task.get("sync") and not is_sync_for_tests:
+        return
+    broker_alias = settings.ORM
     if broker_alias == claim.store.alias:
         return
     name = task["func"]

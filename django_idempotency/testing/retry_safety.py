@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -11,10 +12,12 @@ from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
+from unittest.mock import patch
 from uuid import UUID, uuid4
 
 from django.core import mail
 from django.db.models import F
+from django.utils.log import AdminEmailHandler
 from rest_framework.test import APIClient
 
 from .. import failpoints
@@ -111,8 +114,8 @@ class RetrySafety:
         __tracebackhide__ = True
         if method.upper() not in UNSAFE_METHODS:
             raise ValueError(f"{method.upper()} changes nothing, so a retry is safe. Check a method such as POST.")
-        if kill and why_one_connection():
-            raise ValueError(f"kill=True starts processes that need connections of their own: {why_one_connection()}")
+        if kill:
+            _require_workers()
 
         key = {current().HEADER: str(uuid4())}
         body, content_type = encode(data, format)
@@ -120,15 +123,17 @@ class RetrySafety:
         request = request.with_signature()  # This may choose the id of the event, which all attempts must share.
         stranger = other_user or make_stranger(user)
         trial = _Trial(request, client_of(user), effects, outside, kill)
-        if sent is not None:
-            trial.try_from_scratch(sent)
-        trial.try_attempts(at_once)
-        trial.try_wrong_signature()
-        trial.try_other_body(data, other_data, format)
         if other_headers:
             other_headers = {**key, **other_headers}
-        trial.try_other_callers(user, stranger, other_headers)
-        trial.try_voids()
+        # Django would mail ADMINS about each failure that the trial causes, which would count as a mail of the view.
+        with patch.object(AdminEmailHandler, "handle"):
+            if sent is not None:
+                trial.try_from_scratch(sent)
+            trial.try_attempts(at_once)
+            trial.try_wrong_signature()
+            trial.try_other_body(data, other_data, format)
+            trial.try_other_callers(user, stranger, other_headers)
+            trial.try_voids()
 
         not_tried = trial.report.not_tried
         if headers and other_headers is None:
@@ -144,6 +149,13 @@ class RetrySafety:
             warnings.warn("\n  - ".join(lines), NotTriedWarning, stacklevel=2)
             not_tried.extend(trial.obstacles)
         return trial.report
+
+
+def _require_workers() -> None:
+    if not hasattr(os, "fork"):
+        raise ValueError("kill=True forks this process, which needs POSIX. On Windows, leave it out, or use WSL.")
+    if why_one_connection():
+        raise ValueError(f"kill=True starts processes that need connections of their own: {why_one_connection()}")
 
 
 @dataclass

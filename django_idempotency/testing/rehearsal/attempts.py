@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, field
 from typing import Any
 
-from django.urls import Resolver404
+from django.urls import Resolver404, ResolverMatch
 
 from ...conf import current
 from ...core.request_outcomes import RequestOutcome
 from ...core.scope import endpoint_name
+from ...discovery.views import inspect_view, omission_of
 from ...http.layers import dotted_path
 from ...http.responses import REPLAYED
+from ...urls.logins import is_login
 from .findings import Result
+from .writes import Writes
 
 _CLAIMED = {RequestOutcome.NEW, RequestOutcome.TAKEOVER}
 
@@ -32,12 +36,20 @@ class Attempt:
     outcomes: set[RequestOutcome] = field(default_factory=set)
     response: Any = None
     error: Exception | None = None
+    match: ResolverMatch | None = None
+    """Its view, if that has raised an error."""
+    cause: str = ""
+    """What this package has said about its failure."""
+    writes: Writes = field(default_factory=Writes)
+    has_raised: bool = False
 
     def add_outcome(self, endpoint: str, outcome: RequestOutcome) -> None:
         # The @once functions that the view calls are counted too, under names without a method.
         if endpoint.endswith(f":{self.method}"):
             self.endpoint = self.endpoint or endpoint
             self.outcomes.add(outcome)
+            if outcome is RequestOutcome.RELEASED:  # It is reported while the exception of a view propagates.
+                self.has_raised = sys.exc_info()[1] is not None
 
     @property
     def has_claimed(self) -> bool:
@@ -55,25 +67,62 @@ class Attempt:
 
     def find_endpoint(self) -> str | None:
         """Return the name of the endpoint, also of an unprotected one. None if no view has answered."""
-        if self.endpoint is not None or self.response is None:
+        match = self.find_match()
+        if self.endpoint is not None or match is None:
             return self.endpoint
-        try:
-            function = self.response.resolver_match.func
-        except Resolver404:
-            return None
+        function = match.func
         view = getattr(function, "view_class", None) or getattr(function, "cls", function)
         actions = getattr(function, "actions", None) or {}
         return endpoint_name(dotted_path(view), actions.get(self.method.lower()), self.method)
 
+    def find_match(self) -> ResolverMatch | None:
+        if self.response is None:
+            return self.match
+        match: ResolverMatch = self.response.resolver_match
+        try:
+            match.func  # noqa: B018 - It is lazy.
+        except Resolver404:
+            return None
+        return match
 
-def judge_first(first: Attempt) -> tuple[Result, str] | None:
+    def is_excluded(self) -> bool:
+        """Return whether its view is meant to have no protection."""
+        match = self.find_match()
+        if self.outcomes or match is None:
+            return False
+        patterns = match.tried[-1] if match.tried else []
+        omissions = filter(None, map(omission_of, patterns))
+        return any(each.is_intended for each in omissions) or is_login(inspect_view(match.func))
+
+
+def explain_undone_writes(first: Attempt) -> str | None:
+    """Return a warning if the key has rolled back what a view wrote before it refused the request."""
+    if first.has_failed:
+        return None
+    has_raised = first.has_raised or getattr(first.response, "exception", False)
+    if not has_raised and RequestOutcome.RELEASED not in first.outcomes:
+        return None
+    tables = first.writes.find_tables(has_raised=has_raised)
+    if not tables:
+        return None
+    status = first.response.status_code
+    return (
+        f"With a key, its {status} undoes the writes to {', '.join(tables)}. To keep them, such as a count of wrong "
+        f"PINs, return the response without raising, and set outcomes=OutcomeRules(by_status={{{status}: "
+        "Decision.SEAL}). Or write them in a middleware."
+    )
+
+
+def judge_first(first: Attempt) -> tuple[Result, str] | None:  # noqa: PLR0911 - one for each rule
     """Return the result if the first attempt decides it, or None if the request must be sent again."""
+    if first.describe() == "405" or first.is_excluded():
+        return Result.HARMLESS, ""
     if RequestOutcome.REFUSED in first.outcomes:
         return Result.REFUSED, f"{first.describe()} with a key"
     if RequestOutcome.MISSING_KEY in first.outcomes:
         return Result.NOT_TRIED, f"it does not read its key from the {current().HEADER} header"
-    if first.has_failed and (first.has_claimed or RequestOutcome.UNAVAILABLE in first.outcomes):
-        return Result.FAILED, f"{first.describe()} with a key"
+    if first.has_failed and (first.has_claimed or first.cause or RequestOutcome.UNAVAILABLE in first.outcomes):
+        return Result.FAILED, f"{first.describe()} with a key: {first.cause}".removesuffix(": ")
     if first.has_claimed and RequestOutcome.RELEASED not in first.outcomes:
         return None
     if first.has_failed or first.response.status_code >= 400 or RequestOutcome.RELEASED in first.outcomes:
@@ -81,9 +130,11 @@ def judge_first(first: Attempt) -> tuple[Result, str] | None:
     return None
 
 
-def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:
+def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:  # noqa: PLR0911 - one for each rule
     statuses = f"{first.describe()}, then {retry.describe()}"
     if not first.has_claimed and RequestOutcome.REPLAYED not in first.outcomes:
+        if first.method == "DELETE" and retry.describe() in ("404", "410"):
+            return Result.HARMLESS, ""
         return Result.RAN_TWICE, f"{statuses}; {_explain_unprotected(first)}"
     if retry.has_claimed:
         return Result.RAN_TWICE, f"{statuses}; the retry had another caller or key"

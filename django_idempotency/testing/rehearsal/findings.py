@@ -7,7 +7,7 @@ import json
 import os
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection
 from enum import IntEnum
 from functools import cache
 from pathlib import Path
@@ -21,6 +21,8 @@ _FILE_VARIABLE = "IDEMPOTENCY_REHEARSAL_FILE"
 class Result(IntEnum):
     """In the order of the list. A terminal shows the end, so the most urgent comes last."""
 
+    HARMLESS = 0
+    """It is not listed."""
     REPLAYED = 1
     NOT_TRIED = 2
     RAN_TWICE = 3
@@ -37,6 +39,9 @@ class Finding(NamedTuple):
     endpoint: str
     result: Result
     detail: str = ""
+
+    def describe(self) -> str:
+        return f"{self.result.label}: {self.detail}".removesuffix(": ")
 
 
 @cache  # A test may clear the environment.
@@ -68,31 +73,42 @@ def _print_findings(file: Path, first_process: int) -> None:
     sys.stderr.write(f"\n{format_findings(findings)}\n")
 
 
-def format_findings(findings: Iterable[Finding]) -> str:
-    by_endpoint = _group_by_endpoint(findings)
-    if not by_endpoint:
+def format_findings(findings: Collection[Finding]) -> str:
+    if not findings:
         return "IDEMPOTENCY_REHEARSE is set, but no test has sent a write with Django's test client."
+    listed = _select_listed(findings)
     lines = ["Idempotency rehearsal", ""]
-    totals: Counter[Result] = Counter()
-    for group in sorted(by_endpoint, key=lambda group: group[-1].result):
-        totals.update({finding.result for finding in group})
-        lines.append(group[0].endpoint)
-        for finding in group:
-            line = f"    {finding.result.label}"
-            if finding.detail:
-                line += f": {finding.detail}"
-            lines.append(line)
+    for group in _group(listed):
+        lines += dict.fromkeys(finding.endpoint for finding in group)
+        lines += dict.fromkeys(f"    {finding.describe()}" for finding in group)
+    results = {(finding.endpoint, finding.result) for finding in listed}
+    totals = Counter(result for _endpoint, result in results)
     summary = ", ".join(f"{totals[result]} {result.label}" for result in sorted(totals))
-    return "\n".join([*lines, "", f"Endpoints: {summary}."])
+    return "\n".join([*lines, "", f"Endpoints: {summary or 'none to look at'}."])
 
 
-def _group_by_endpoint(findings: Iterable[Finding]) -> list[list[Finding]]:
-    distinct = sorted(set(findings))
-    tried = {each.endpoint for each in distinct if each.result not in (Result.NOT_TRIED, Result.WARNED)}
-    groups = defaultdict(list)
-    for finding in distinct:
+def _select_listed(findings: Collection[Finding]) -> list[Finding]:
+    tried = {each.endpoint for each in findings if each.result not in (Result.NOT_TRIED, Result.WARNED)}
+    needing_a_look = {each.endpoint for each in findings if each.result > Result.NOT_TRIED}
+    listed = []
+    for finding in sorted(set(findings)):
         # Most endpoints also have tests of invalid requests, which would only fill the list.
         if finding.result is Result.NOT_TRIED and finding.endpoint in tried:
             continue
-        groups[finding.endpoint].append(finding)
-    return list(groups.values())
+        if finding.result is Result.REPLAYED and finding.endpoint in needing_a_look:
+            continue
+        if finding.result is not Result.HARMLESS:
+            listed.append(finding)
+    return listed
+
+
+def _group(findings: list[Finding]) -> list[list[Finding]]:
+    """Group by endpoint, but put endpoints together that have failed for one cause."""
+    failures = Counter(each.detail for each in findings if each.result is Result.FAILED)
+    groups = defaultdict(list)
+    for finding in findings:
+        if finding.result is Result.FAILED and failures[finding.detail] > 1:
+            groups[finding.detail].append(finding)
+        else:
+            groups[finding.endpoint].append(finding)
+    return sorted(groups.values(), key=lambda group: group[-1].result)

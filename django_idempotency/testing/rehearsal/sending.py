@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from contextvars import ContextVar
 from copy import copy, deepcopy
 from functools import partial
 from typing import Any
@@ -17,26 +16,21 @@ from django.db import connections, transaction
 
 from ...core.contexts import contextmanager
 from ...core.policy import UNSAFE_METHODS
-from ...core.request_outcomes import RequestOutcome
 from ...internals.django.testing import atomic_of_test_case, copy_request, is_capturing_queries, within_test_environment
-from ...notices import noticed
-from ...signals import counted
 from ..clients import add_key_to_environ, add_key_to_scope
 from ..sending import RetrySafetyClient
-from .attempts import Attempt, judge_first, judge_retry
+from .attempts import Attempt, explain_undone_writes, judge_first, judge_retry
 from .findings import Finding, Result, add_finding, prepare_file
+from .observing import current_attempt, observe, start_observing
 
 _send = test.Client.request
 _send_async = test.AsyncClient.request
 
-_current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal", default=None)
-
 
 def start_rehearsal() -> None:
-    """Only the test clients are patched, so a server handles its requests as always."""
+    """Only the test clients send twice, so a server handles its requests as always."""
     prepare_file()
-    counted.connect(_note_outcome)
-    noticed.connect(_note_warning)
+    start_observing()
     test.Client.request = _rehearse  # type: ignore[method-assign,assignment]
     test.AsyncClient.request = _rehearse_async  # type: ignore[method-assign,assignment]
 
@@ -49,7 +43,7 @@ def _rehearse(client: test.Client, **environ: Any) -> Any:
     if not is_capturing_queries():
         environ = add_key_to_environ({**client.defaults, **environ})
         send_again = partial(_send, _copy_client(client), **copy_request(environ))
-    with _observe(first):
+    with observe(first):
         first.response = _send(client, **environ)
     return _finish(first, send_again)
 
@@ -62,14 +56,14 @@ async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
     if not await sync_to_async(is_capturing_queries)():
         scope = add_key_to_scope(scope)
         send_again = partial(async_to_sync(_send_async), _copy_client(client), **copy_request(scope))
-    with _observe(first):
+    with observe(first):
         first.response = await _send_async(client, **scope)
     return await sync_to_async(_finish)(first, send_again)
 
 
 def _is_rehearsed(client: object, method: str) -> bool:
     # Some projects use the test client in production, or in a view that runs a batch of requests.
-    if not within_test_environment() or _current_attempt.get() is not None:
+    if not within_test_environment() or current_attempt.get() is not None:
         return False
     return method in UNSAFE_METHODS and not isinstance(client, RetrySafetyClient)
 
@@ -81,22 +75,13 @@ def _copy_client(client: Any) -> Any:
     return duplicate
 
 
-@contextmanager
-def _observe(attempt: Attempt) -> Iterator[None]:
-    token = _current_attempt.set(attempt)
-    try:
-        yield
-    except Exception as error:  # noqa: BLE001 - the test gets the error of the first attempt from _finish
-        attempt.error = error
-    finally:
-        _current_attempt.reset(token)
-
-
 def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
     """Add the request to the list, and give the test what the first attempt returned or raised."""
     endpoint = first.find_endpoint()
     if endpoint is not None:
         add_finding(Finding(endpoint, *_try_again(first, send_again)))
+        if warning := explain_undone_writes(first):
+            add_finding(Finding(endpoint, Result.WARNED, warning))
     if first.error is not None:
         raise first.error
     return first.response
@@ -109,7 +94,7 @@ def _try_again(first: Attempt, send_again: Callable[[], Any] | None) -> tuple[Re
     if decided is not None:
         return decided
     retry = Attempt(first.method)
-    with _observe(retry), _undo_effects():
+    with observe(retry), _undo_effects():
         retry.response = send_again()
     return judge_retry(first, retry)
 
@@ -134,14 +119,3 @@ def _is_usable(connection: Any) -> bool:
     except (AssertionError, RuntimeError):  # Django and pytest-django deny the test this database.
         return False
     return True
-
-
-def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
-    attempt = _current_attempt.get()
-    if attempt is not None:
-        attempt.add_outcome(endpoint, outcome)
-
-
-def _note_warning(endpoint: str, message: str, **_: Any) -> None:
-    if within_test_environment():
-        add_finding(Finding(endpoint, Result.WARNED, message))

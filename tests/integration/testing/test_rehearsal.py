@@ -20,7 +20,10 @@ EXPECTED = {
     "Orders:create:POST": "replayed",
     "Orders:upload:POST": "replayed",
     "Orders:decline:POST": "replayed",
-    "Orders:token:POST": "replayed",
+    "Orders:timely:POST": "replayed",
+    "kept_pin:POST": "replayed",
+    "Orders:raised:POST": "not tried: no request succeeded",
+    "Orders:rolled_back:POST": "not tried: no request succeeded",
     "echo:POST": "replayed",
     "Orders:counted:POST": "not tried: its test counts or logs queries, and a key would add some",
     "Orders:invalid:POST": "not tried: no request succeeded",
@@ -80,9 +83,18 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 5 replayed, 3 not tried, 3 ran twice, " in listing
-    assert "Orders:token:POST\n    replayed\n    warned: " in listing
+    assert "Endpoints: 6 replayed, 5 not tried, 3 ran twice, " in listing
+    assert "Orders:token:POST\n    warned: " in listing
+    assert "Orders:pin:POST\n    warned: With a key, its 403 undoes the writes to auth_group." in listing
+    assert "Orders:early:POST\n    warned: The task rehearsed.urls.notify is queued before the COMMIT" in listing
+    assert listing.count("undoes the writes") == 2
     assert "f00dfeed" not in listing
+
+
+def test_requests_that_fail_for_one_cause_are_listed_with_it_once(run):
+    _, listing = run("-m", "django", "test", "rehearsed.in_transaction").split("Idempotency rehearsal\n")
+    assert listing.count("An atomic() block on 'default' is open around") == 1
+    assert "Endpoints: 3 failed." in listing
 
 
 def test_nothing_is_rehearsed_outside_a_test_run(run):

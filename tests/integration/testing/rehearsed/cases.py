@@ -1,9 +1,10 @@
 from io import BytesIO
 
+import django
 import pytest
 from django.contrib.auth.models import Group, User
 from django.core import mail
-from django.test import SimpleTestCase, TestCase, TransactionTestCase
+from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from rest_framework.test import APIClient
 
 from django_idempotency.testing import RetrySafety
@@ -45,6 +46,28 @@ class Protected(TestCase):
 
     def test_the_test_gets_the_refusal_that_a_key_causes(self):
         assert APIClient().post("/contact").status_code == 403
+
+    def test_only_a_sealed_refusal_keeps_its_write(self):
+        for url in ("/pin", "/raised", "/rolled_back", "/kept_pin"):
+            assert self.client.post(url).status_code == 403
+        assert Group.objects.count() == 1
+        assert self.client.post("/pin", {"pin": "1234"}).status_code == 200
+
+    def test_eager_tasks_run(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            assert [self.client.post(url).status_code for url in ("/early", "/timely")] == [200, 200]
+
+    def test_requests_that_need_no_look(self):
+        Group.objects.create()
+        assert self.client.delete("/remove").status_code == 204
+        assert self.client.patch("/create").status_code == 405
+        assert self.client.post("/excluded").status_code == 200
+        assert self.client.post("/logout").status_code == 302
+
+    @override_settings(ADMINS=["admin@example.com" if django.VERSION >= (6, 0) else ("Admin", "admin@example.com")])
+    def test_retry_safety_does_not_count_the_mails_about_its_own_failures(self):
+        RetrySafety().check("/checked", {"item": 7}, user=self.user, effects=Group.objects.count, at_once=1)
+        assert mail.outbox == []
 
     def test_retry_safety_arranges_its_own_retries(self):
         RetrySafety().check("/checked", {"item": 7}, user=self.user, effects=Group.objects.count, at_once=1)

@@ -1,19 +1,30 @@
 from uuid import uuid4
 
+from celery import Celery
 from django.contrib.auth.models import Group
+from django.contrib.auth.views import LogoutView
 from django.core.mail import send_mail
 from django.db import transaction
-from django.http import JsonResponse
+from django.http import HttpResponse, JsonResponse
+from django.shortcuts import get_object_or_404
 from django.urls import include, path
+from rest_framework.exceptions import PermissionDenied
 from rest_framework.permissions import IsAuthenticated
 from rest_framework.response import Response
 from rest_framework.viewsets import ViewSet
 
+from django_idempotency import Decision, OutcomeRules
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_form
 from django_idempotency.urls import protect
 
 seen = []
+
+app = Celery(broker="memory://localhost/", task_always_eager=True, fixups=[])
+
+
+@app.task
+def notify(): ...
 
 
 def create_row():
@@ -44,6 +55,28 @@ class Orders(ViewSet):
         with transaction.atomic(durable=True):
             return Response(create_row())
 
+    def pin(self, request):
+        create_row()
+        return Response(status=200 if request.data.get("pin") else 403)
+
+    def raised(self, request):
+        create_row()
+        raise PermissionDenied
+
+    def rolled_back(self, request):
+        Group.objects.filter(name="nobody").update(name="somebody")
+        with transaction.atomic():
+            self.raised(request)
+
+    def early(self, request):
+        notify.delay()
+        return Response()
+
+    def timely(self, request):
+        transaction.on_commit(notify.delay)
+        notify.apply()
+        return Response()
+
     def deactivate(self, request):
         request.user.is_active = False
         request.user.save()
@@ -58,6 +91,24 @@ async def echo(request):
 @idempotent_view(key=from_form)
 def form(request):
     return JsonResponse({})
+
+
+@idempotent_view(outcomes=OutcomeRules(by_status={403: Decision.SEAL}))
+def kept_pin(request):
+    return JsonResponse(create_row(), status=403)
+
+
+def remove(request):
+    get_object_or_404(Group).delete()
+    return HttpResponse(status=204)
+
+
+def excluded(request):
+    return JsonResponse({})
+
+
+def in_transaction(get_response):
+    return transaction.atomic(get_response)
 
 
 def contact(request):
@@ -77,8 +128,10 @@ def visit(request):
 
 
 ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "token", "durable", "deactivate"]
+ACTIONS += ["pin", "raised", "rolled_back", "early", "timely"]
 api = [path(action, Orders.as_view({"post": action, "delete": "destroy"})) for action in ACTIONS]
 urlpatterns = [
     path("", protect(include([*api, path("contact", contact)]))),
-    *(path(view.__name__, view) for view in (echo, form, unprotected, visit)),
+    *protect([path("logout", LogoutView.as_view(next_page="/")), path("excluded", excluded)], exclude=[excluded]),
+    *(path(view.__name__, view) for view in (echo, form, unprotected, visit, kept_pin, remove)),
 ]

@@ -1,0 +1,104 @@
+"""Watch a request of a test from inside: its outcomes, its writes, its tasks, and why it fails."""
+
+from __future__ import annotations
+
+import logging
+import re
+import sys
+import traceback
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import got_request_exception
+from django.db import connections
+from django.db.backends.signals import connection_created
+
+from ...core.contexts import contextmanager
+from ...core.request_outcomes import RequestOutcome
+from ...internals.django import db
+from ...internals.django.testing import within_test_environment
+from ...notices import noticed
+from ...outbox.early_tasks import watch_eager_tasks
+from ...signals import counted
+from .attempts import Attempt
+from .findings import Finding, Result, add_finding
+
+current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal", default=None)
+
+_RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
+
+
+def start_observing() -> None:
+    counted.connect(_note_outcome)
+    noticed.connect(_note_warning)
+    got_request_exception.connect(_note_exception)
+    logging.getLogger("django_idempotency").addFilter(_note_logged_error)
+    connection_created.connect(_watch_connection)
+    for connection in connections.all(initialized_only=True):
+        _watch_connection(connection)
+    watch_eager_tasks()
+
+
+@contextmanager
+def observe(attempt: Attempt) -> Iterator[None]:
+    token = current_attempt.set(attempt)
+    try:
+        yield
+    except Exception as error:  # noqa: BLE001 - the test gets the error of the first attempt afterwards
+        attempt.error = error
+    finally:
+        current_attempt.reset(token)
+
+
+def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
+    attempt = current_attempt.get()
+    if attempt is not None:
+        attempt.add_outcome(endpoint, outcome)
+
+
+def _note_warning(endpoint: str, message: str, **_: Any) -> None:
+    if within_test_environment():
+        add_finding(Finding(endpoint, Result.WARNED, message))
+
+
+def _note_exception(request: Any, **_: Any) -> None:
+    attempt = current_attempt.get()
+    if attempt is None:
+        return
+    attempt.match = getattr(request, "resolver_match", None)
+    error = sys.exc_info()[1]
+    if isinstance(error, ImproperlyConfigured) and _is_ours(error):  # The messages of others may hold secrets.
+        attempt.cause = str(error)
+
+
+def _is_ours(error: BaseException) -> bool:
+    raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
+    return Path(raised_in).is_relative_to(Path(__file__).parents[2])
+
+
+def _note_logged_error(record: logging.LogRecord) -> bool:
+    attempt = current_attempt.get()
+    if attempt is not None and record.levelno >= logging.ERROR and not attempt.cause:
+        attempt.cause = _RECORD_ID.sub("The key", record.getMessage()).partition("\n")[0]
+    return True
+
+
+class _StatementWatcher(db.TransparentWrapper):
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        result = execute(sql, params, many, context)
+        attempt = current_attempt.get()
+        if attempt is not None:
+            attempt.writes.note(str(sql), context["connection"], context["cursor"].rowcount)
+        return result
+
+
+_watcher = _StatementWatcher()
+
+
+def _watch_connection(connection: Any, **_: Any) -> None:
+    wrappers = db.wrappers_of(connection)
+    if _watcher not in wrappers:
+        wrappers.insert(0, _watcher)  # An execute_wrapper() block removes the last one when it exits.
