@@ -157,6 +157,7 @@ SETTINGS: dict[str, Setting] = {
     ),
     # Requests and responses.
     "HEADER": Setting("Idempotency-Key", _header_name, "Request header that carries the key."),
+    "REQUIRE_UUID": _policy("require_uuid", False, "Refuse a key in that header that is no UUID, except for webhooks."),
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
     "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which release the key."),
@@ -215,7 +216,7 @@ SETTINGS: dict[str, Setting] = {
     "MAX_RETENTION": Setting(
         timedelta(days=7),
         _positive,
-        "The longest retention of any policy. Partitions are made this far ahead, in eight intervals of whole days.",
+        "The longest retention of any policy. Partitions are made this far ahead, plus a margin.",
     ),
     "FLAT_DATABASES": Setting(
         None,

@@ -246,7 +246,7 @@ def check_late_requests(policies: Policies) -> Iterator[CheckMessage]:
 
 def check_cors_headers() -> Iterator[CheckMessage]:
     """Check what django-cors-headers lets pages on other origins send and read. By default, it is none of ours."""
-    if not apps.is_installed("corsheaders"):
+    if not apps.is_installed("corsheaders") or not _allows_other_origins():
         return
     preconditions = _find_precondition_headers()
     missing = _find_unlisted("CORS_ALLOW_HEADERS", current().HEADER, current().FIRST_SENT_HEADER, *preconditions)
@@ -265,6 +265,13 @@ def check_cors_headers() -> Iterator[CheckMessage]:
             f"Pages on other origins cannot read {' and '.join(missing)}, which they need for their next request.",
             f"Add {' and '.join(map(repr, missing))} to CORS_EXPOSE_HEADERS.",
         )
+
+
+def _allows_other_origins() -> bool:
+    cors = import_string("corsheaders.conf.conf")  # It also knows the former names of the settings.
+    if cors.CORS_ALLOW_ALL_ORIGINS or cors.CORS_ALLOWED_ORIGINS or cors.CORS_ALLOWED_ORIGIN_REGEXES:
+        return True
+    return bool(import_string("corsheaders.signals.check_request_enabled").has_listeners())
 
 
 def _find_precondition_headers() -> list[str]:

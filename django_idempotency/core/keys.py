@@ -28,6 +28,8 @@ _PLACEHOLDER = re.compile(
     r"undefined|null|none|nil|nan|<nil>|<null>|\(null\)|<no value>|\[object \w+\]|0{8}(-0{4}){3}-0{12}", re.IGNORECASE
 )
 
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+
 _RULE = f"a key has 1 to {MAX_KEY_LENGTH} printable ASCII characters"
 
 
@@ -80,6 +82,12 @@ def refuse_placeholder(key: str) -> str:
     if _PLACEHOLDER.fullmatch(key):
         raise MalformedKey(f"it is {key!r}, which a program prints for a missing value; create a key for each intent")
     return key
+
+
+def require_uuid(key: str) -> None:
+    """:raises MalformedKey: it is something else, such as a counter, which another intent may get too."""
+    if not _UUID.fullmatch(key):
+        raise MalformedKey("it is no UUID; create a random one for each intent, and send it with its hyphens")
 
 
 def _parse_quoted(value: str) -> str:

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Any
 
 from .errors import without_arguments
-from .fingerprint import FingerprintRules
+from .fingerprint import EventRules, FingerprintRules
 from .former_fields import former_field
 from .headers import PACKED, SENDFILE
 from .outcome_rules import OutcomeRules
@@ -66,8 +66,7 @@ class IdempotencyPolicy:
     :param lease: how long a claim is valid without renewal. If you set it, here or in the settings, it also replaces
         RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
-        the other modes it gets 409 at once, unless the key is ``from_form``. Such a form waits too, and for at least
-        five seconds if its view does not set this field.
+        the other modes it gets 409 at once, unless ``duplicates_wait``.
     :param retention: how long a sealed record answers retries; at most the setting MAX_RETENTION.
     :param outcomes: which responses are recorded, and which release the key.
     :param max_response_bytes: the largest body that is recorded. 0 records none: retries get response-not-stored.
@@ -88,6 +87,10 @@ class IdempotencyPolicy:
         unprotected instead of refusing it (403 anonymous-scope). In PHASED mode it is still refused, because its retry
         would call the other system again.
     :param warn_of_secrets: log a warning if a response with a field such as ``token`` is stored in clear text.
+    :param require_uuid: refuse a key that is no UUID (400 malformed-key). The setting spares webhooks, and views with
+        their own ``key``.
+    :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the first response before it gets 409:
+        for five seconds, or the ``max_wait`` of its view. By default, only a form with ``from_form`` waits.
     """
 
     required: bool | None = None
@@ -111,6 +114,8 @@ class IdempotencyPolicy:
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool | None = None
     warn_of_secrets: bool | None = None
+    require_uuid: bool | None = None
+    duplicates_wait: bool | None = None
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
@@ -142,6 +147,8 @@ class IdempotencyPolicy:
         """
         values: dict[str, Any] = {each.name: None for each in fields(self)}
         values.update(defaults)
+        if self.key or self.verify or isinstance(self.fingerprint, EventRules):
+            values["require_uuid"] = False  # A provider chooses the ids of its events.
         values.update(self.set_fields())
         if values["retention"] > max_retention:
             raise PolicyError(
@@ -216,6 +223,8 @@ class ResolvedPolicy:
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool = False
     warn_of_secrets: bool = True
+    require_uuid: bool = False
+    duplicates_wait: bool | None = None
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -388,4 +397,6 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "verify": _validate_verifier,
     "allow_anonymous": boolean,
     "warn_of_secrets": boolean,
+    "require_uuid": boolean,
+    "duplicates_wait": boolean,
 }

@@ -129,12 +129,15 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
         *(["A retry may show the object as it is by then, or get 410 if it is gone."] if policy.compact else []),
         f"A retry must repeat {_describe_content(policy)}.",
     ]
+    schema = {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": _KEY_PATTERN}
+    if policy.require_uuid:
+        schema = {"type": "string", "format": "uuid"}
     return {
         "in": "header",
         "name": current().HEADER,
         "required": policy.required,
         "description": " ".join(sentences),
-        "schema": {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": _KEY_PATTERN},
+        "schema": schema,
     }
 
 

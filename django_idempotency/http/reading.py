@@ -20,6 +20,7 @@ from ..core.errors import (
     MissingKey,
 )
 from ..core.fingerprint import Content, EmptyBody
+from ..core.keys import require_uuid
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
@@ -95,7 +96,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
 def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | None:
     request, view_request, policy = reader.request, reader.view_request, plan.policy
     try:  # Each step may call the project's code, which may query the database or read the body.
-        if (key := reader.read_key(policy)) is None:
+        key = _read_key(policy, reader)
+        if key is None:
             if policy.key is not None:
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
@@ -123,6 +125,13 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
     except RecursionError:
         read_body(request)  # This raises only if the body is the cause.
         raise
+
+
+def _read_key(policy: ResolvedPolicy, reader: Reader) -> str | None:
+    key = reader.read_key(policy)
+    if policy.require_uuid and key is not None:
+        require_uuid(key)
+    return key
 
 
 def _warn_of_unnamed_caller(plan: Plan, reader: Reader) -> None:
@@ -157,7 +166,7 @@ def _observe(plan: Plan, reader: Reader) -> RequestOutcome:
     """Log what the client sent. The setting OBSERVE_ONLY is on."""
     _warn_that_nothing_is_protected()
     try:
-        outcome = RequestOutcome.MISSING_KEY if reader.read_key(plan.policy) is None else RequestOutcome.OBSERVED
+        outcome = RequestOutcome.MISSING_KEY if _read_key(plan.policy, reader) is None else RequestOutcome.OBSERVED
     except MalformedKey:
         outcome = RequestOutcome.MALFORMED_KEY
     except (AttributeError, LookupError, TypeError, ValueError) as error:

@@ -1,13 +1,15 @@
-"""``{% load idempotency %}``: the tag that puts a key into a form."""
+"""``{% load idempotency %}``: the tags that put a key into a form."""
 
 from __future__ import annotations
 
 from uuid import uuid4
 
 from django.template import Library
+from django.templatetags.static import static
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
+from ..conf import current
 from ..keys import FORM_FIELD
 
 register = Library()
@@ -18,3 +20,10 @@ def idempotency_key() -> SafeString:
     """Return a hidden field with a new key. The view finds it by ``from_form`` of ``django_idempotency.keys``."""
     # Firefox restores the fields of a page that is loaded again, so a new form would be sent under the old key.
     return format_html('<input type="hidden" name="{}" value="{}" autocomplete="off">', FORM_FIELD, uuid4())
+
+
+@register.simple_tag
+def idempotency_browsable_api() -> SafeString:
+    """Return the script with which the forms of the REST framework's browsable API send a key."""
+    source = static("django_idempotency/browsable_api.js")
+    return format_html('<script src="{}" data-header="{}" data-key="{}"></script>', source, current().HEADER, uuid4())

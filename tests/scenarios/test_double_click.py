@@ -71,8 +71,13 @@ def test_a_second_click_gets_the_first_response_or_runs_if_that_releases_the_key
 
 @pytest.mark.parametrize(
     ("policy", "seconds"),
-    [({}, 5), ({"max_wait": timedelta(seconds=1)}, 1), ({"key": from_body("_idempotency_key")}, 0)],
-    ids=["by default", "with max_wait", "no form"],
+    [
+        ({}, 5),
+        ({"max_wait": timedelta(seconds=1)}, 1),
+        ({"key": from_body("_idempotency_key")}, 0),
+        ({"key": from_body("_idempotency_key"), "duplicates_wait": True}, 5),
+    ],
+    ids=["by default", "with max_wait", "no form", "no form, with duplicates_wait"],
 )
 def test_a_duplicate_gets_409_when_its_wait_is_over(first_click, policy, seconds):
     pauses = []

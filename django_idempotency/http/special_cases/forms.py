@@ -27,7 +27,11 @@ def polls_on_double_click(policy: ResolvedPolicy) -> bool:
     The client of an API retries after a 409. A browser shows it, and discards the response to the first click. In
     ATOMIC mode, each duplicate waits for a lock in the database instead.
     """
-    return policy.key is from_form and policy.mode is not IdempotencyMode.ATOMIC
+    if policy.mode is IdempotencyMode.ATOMIC:
+        return False
+    if policy.duplicates_wait is not None:
+        return policy.duplicates_wait
+    return policy.key is from_form
 
 
 def choose_double_click_wait(declared: IdempotencyPolicy, policy: ResolvedPolicy) -> float:

@@ -24,6 +24,7 @@ def test_a_put_that_chooses_an_automatic_primary_key_is_reported(settings, attri
 
 def test_cors_must_allow_the_headers_of_preconditions_only_if_a_view_has_them(settings):
     settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "corsheaders"]
+    settings.CORS_ALLOWED_ORIGINS = ["https://shop.example"]
     settings.CORS_ALLOW_HEADERS = ["Idempotency-Key"]
     settings.CORS_EXPOSE_HEADERS = ["Idempotent-Replayed", "Retry-After"]
     serve(settings, None, routes())

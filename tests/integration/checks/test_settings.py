@@ -174,6 +174,7 @@ class TestSettings:
     def test_pages_on_other_origins_until_the_lines_of_the_guide_are_added(self, settings, client):
         settings.INSTALLED_APPS = [*settings.INSTALLED_APPS, "corsheaders"]
         settings.MIDDLEWARE = ["corsheaders.middleware.CorsMiddleware", *settings.MIDDLEWARE]
+        assert check_settings() == [], "no origin is allowed"
         settings.CORS_ALLOW_ALL_ORIGINS = True
         messages = check_settings()
         assert (len(messages), ids(messages)) == (2, {"W015"})

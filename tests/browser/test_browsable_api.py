@@ -1,0 +1,70 @@
+"""The forms of the REST framework's browsable API, where a key is required."""
+
+import pytest
+from django.contrib.auth.models import Group
+
+from django_idempotency.models import IdempotencyKey
+from tests.support.browser import browsing
+from tests.support.fixtures import committed, quick_flush
+from tests.support.recipes import find_recipe
+from tests.support.servers import served
+from tests.support.waiting import eventually
+
+from .test_forms import browser, closed_gate
+
+__all__ = ["browser", "committed", "quick_flush"]
+
+
+@pytest.fixture(scope="module")
+def opened(django_db_setup, django_db_blocker, tmp_path_factory):
+    template = tmp_path_factory.mktemp("templates") / "rest_framework/api.html"
+    template.parent.mkdir()
+    template.write_text(find_recipe("views.md", "idempotency_browsable_api", language="django"))
+    environment = {
+        "DJANGO_SETTINGS_MODULE": "tests.support.browsable_settings",
+        "IDEMPOTENCY_MAX_WAIT": "30",
+        "TEMPLATE_FOLDER": str(template.parents[1]),
+    }
+    with (
+        django_db_blocker.unblock(),
+        served(environment, workers=1) as api,
+        browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
+    ):
+        yield opened
+
+
+def submit(browser, tab, field, value):
+    script = """
+        const form = document.querySelector(`#${arguments[0]} form`);
+        form.elements[arguments[1]].value = arguments[2];
+        form.querySelector("button").click();
+    """
+    browser.driver.execute_script(script, tab, field, value)
+
+
+def wait_for(browser, text):
+    script = "return document.readyState == 'complete' && document.body.innerText.includes(arguments[0])"
+    eventually(lambda: browser.driver.execute_script(script, text), f"the page says {text}")
+
+
+def test_each_form_sends_a_key_and_the_page_of_its_response_has_a_new_one(browser):
+    browser.open("/groups/")
+    for name in ("first", "second"):
+        submit(browser, "post-object-form", "name", name)
+        wait_for(browser, f'"{name}"')
+    browser.open("/groups/")
+    submit(browser, "post-generic-content-form", "_content", '{"name": "raw"}')
+    wait_for(browser, "HTTP 201")
+    browser.open(f"/groups/{Group.objects.get(name='raw').pk}/")
+    submit(browser, "put-object-form", "name", "renamed")
+    wait_for(browser, '"renamed"')
+    assert sorted(Group.objects.values_list("name", flat=True)) == ["first", "renamed", "second"]
+
+
+def test_a_double_click_in_the_browsable_api_creates_one_row(browser):
+    browser.open("/groups/")
+    with closed_gate():
+        for _ in range(2):
+            submit(browser, "post-object-form", "name", "once")
+    wait_for(browser, "HTTP 201")
+    assert (Group.objects.count(), IdempotencyKey.objects.count()) == (1, 1)
