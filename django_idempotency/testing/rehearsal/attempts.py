@@ -90,6 +90,8 @@ class Attempt:
         match = self.find_match()
         if self.outcomes or match is None:
             return False
+        if "admin" in match.app_names:
+            return True
         patterns = match.tried[-1] if match.tried else []
         omissions = filter(None, map(omission_of, patterns))
         return any(each.is_intended for each in omissions) or is_login(inspect_view(match.func))
