@@ -12,7 +12,7 @@ from inspect import isfunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task
-from celery.exceptions import Ignore, Reject, Retry
+from celery.exceptions import Reject, Retry
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
@@ -21,12 +21,13 @@ from ..claims.claim import find_current_claim
 from ..claims.claiming import outage_reported
 from ..conf import current
 from ..core.arguments import signature_of
-from ..core.errors import IdempotencyError, LeaseLost, SilentTooLong
+from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
-from .reports import is_needless_copy
+from ..outbox.celery_messages import COPY_HEADER
+from .reports import ignore_needless_copy
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
@@ -103,8 +104,8 @@ class IdempotentTask(HookedTask):
         may_send = is_outermost or not _is_in_transaction()
         try:
             with outage_reported():  # A base class or a decorator may look up the tenant.
-                if is_outermost and is_needless_copy(self.request):
-                    raise Ignore
+                if is_outermost:
+                    ignore_needless_copy(self.request)
                 return run()
         except IdempotencyError as error:
             if not may_send or not self._may_wait(error):
@@ -186,6 +187,8 @@ class IdempotentTask(HookedTask):
             has_max_retries=options.get("max_retries", self.max_retries) is not None,
         )
         headers = self._collect_headers(options.pop("headers", None) or {})
+        if type(exc) is not InProgress:  # A copy that has had its turn goes on as the task itself.
+            headers.pop(COPY_HEADER, None)
         retry = decide_retry(headers, exc, self._find_pause(options), limits)
         if retry is None:
             raise self.MaxRetriesExceededError(

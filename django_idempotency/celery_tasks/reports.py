@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from celery import signals, states
+from celery.exceptions import Ignore, TimeLimitExceeded
 from django.db import Error as DatabaseFailure, connections
 
 from ..conf import current
@@ -28,16 +29,27 @@ if TYPE_CHECKING:
 logger = logging.getLogger("django_idempotency")
 
 
-def is_needless_copy(request: Any) -> bool:
-    """Return whether this message was sent again, and its task has succeeded since. Its record may have expired."""
-    if not request.get(COPY_HEADER):
-        return False
-    return not any(sent_tasks.select(alias, request.id).exists() for alias in current().DATABASES)
+class NeedlessCopy(Ignore):  # type: ignore[misc]
+    """Unlike the project's own ``Ignore``, it says nothing about the task."""
+
+
+def ignore_needless_copy(request: Any) -> None:
+    """:raises NeedlessCopy: this message was sent again, and its task has been reported on or given up since.
+
+    It would begin a second series of retries, or run the task again after its record has expired.
+    """
+    expected_at = request.get(COPY_HEADER)
+    if not expected_at:
+        return
+    for alias in current().DATABASES:
+        if sent_tasks.select(alias, request.id).filter(expected_at=expected_at, resend_at__isnull=False).exists():
+            return
+    raise NeedlessCopy
 
 
 @signals.task_postrun.connect
 def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: Any) -> None:
-    if not _is_kept(sender) or sender.request.is_eager:
+    if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessCopy):
         return
     if state in (states.SUCCESS, states.IGNORED):
         _change_row(task_id, _delete)
@@ -47,6 +59,13 @@ def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: 
     elif state == states.RETRY:
         pause, _longest_wait = sender.find_resend_limits()
         _change_row(task_id, partial(sent_tasks.expect, countdown=_find_countdown(retval), pause=pause))
+
+
+@signals.task_failure.connect
+def _report_time_limit(sender: Any, task_id: str, exception: BaseException, **_: Any) -> None:
+    """The main process sends this, because it has killed the one that would have reported."""
+    if _is_kept(sender) and isinstance(exception, TimeLimitExceeded):
+        _change_row(task_id, partial(sent_tasks.give_up, reason="TimeLimitExceeded"))
 
 
 @signals.task_revoked.connect

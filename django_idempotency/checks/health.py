@@ -31,7 +31,7 @@ from ..storage.ages import claims_by_id, needs_review, span, stale_for
 from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.sent_tasks import find_overdue_names
+from ..storage.sent_tasks import count_overdue
 from ..storage.staged_tasks import is_readable, measure_backlog
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
@@ -143,18 +143,10 @@ def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[Chec
         claims = number_of(number, "claim")
         message = f"{claims} on {alias!r} should have been swept, the first one {in_words(longest)} ago."
         yield build_message("W050", message, hint)
-    elif is_counted and not is_sweeping and (work := _find_work_for_sweeper(alias)):
+    # Only operations need a sweeper: the next request under a key takes over any other claim.
+    elif is_counted and not is_sweeping and load_operations():
         since = "No sweep is known" if ago is None else f"The last sweep was {in_words(ago)} ago"
-        yield build_message("W050", f"{since} on {alias!r}, and this project has {work}.", hint)
-
-
-def _find_work_for_sweeper(alias: str) -> str | None:
-    """Other claims need none: the next request under their key takes them over."""
-    if load_operations():
-        return "operations"
-    if is_readable(alias) and find_overdue_names(alias):
-        return "tasks that may have to be sent again"
-    return None
+        yield build_message("W050", f"{since} on {alias!r}, and this project has operations.", hint)
 
 
 class TroubledKeys(NamedTuple):
@@ -184,6 +176,13 @@ def _check_unsent_tasks(alias: str) -> Iterator[CheckMessage]:
             f"{alias!r} has {number_of(backlog.staged, 'unsent task')}, the oldest for {in_words(backlog.oldest)}.",
             "The admin shows the last error of each. If there is none, run manage.py idempotency sweep, as a role "
             "with rights on idempotency_staged_task.",
+        )
+    overdue = count_overdue(alias, by=_NO_SWEEP.total_seconds()) if is_readable(alias) else 0
+    if overdue:
+        yield build_message(
+            "W073",
+            f"{alias!r} has {number_of(overdue, 'sent task')} that no worker has reported on in time.",
+            "They wait in a long queue, or are lost. Check that workers and a sweeper run, and keep up.",
         )
 
 

@@ -18,6 +18,9 @@ Publication = dict[str, Any]
 """The arguments of kombu's ``Producer.publish()`` as plain values, and the time ``captured_at``."""
 
 COPY_HEADER = "idempotency_copy"
+"""It has the ``expected_at`` of the row, by which a worker can tell that another one has reported since."""
+
+_SHORT_QUEUE = 10
 
 
 def may_capture_before_commit(task: Any) -> bool:
@@ -67,8 +70,8 @@ def publish(producer: Any, publication: Publication, timeout: float) -> None:
     producer.publish(**arguments)
 
 
-def mark_as_copy(publication: Publication) -> Publication:
-    return publication | {"headers": {**publication["headers"], COPY_HEADER: True}}
+def mark_as_copy(publication: Publication, mark: str) -> Publication:
+    return publication | {"headers": {**publication["headers"], COPY_HEADER: mark}}
 
 
 def find_countdown(publication: Publication) -> float:
@@ -79,12 +82,12 @@ def find_countdown(publication: Publication) -> float:
     return max(0.0, datetime.fromisoformat(eta).timestamp() - time.time())
 
 
-def is_queue_empty(producer: Any, publication: Publication) -> bool:
+def is_queue_short(producer: Any, publication: Publication) -> bool:
     """Return ``False`` also if the message names no queue."""
     for entity in publication["declare"]:
         if entity["entity"] == "queue":
             queue = celery.restore_entity(entity).bind(producer.channel)
-            return bool(queue.queue_declare(passive=bool(queue.no_declare)).message_count == 0)
+            return bool(queue.queue_declare(passive=bool(queue.no_declare)).message_count < _SHORT_QUEUE)
     return False
 
 

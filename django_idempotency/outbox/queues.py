@@ -49,8 +49,8 @@ class Resending:
     longest_wait: float
     """After this time, a run that nobody has reported may soon lose its record, and a copy would run again."""
     countdown: float
-    send_copy: Callable[[Producers], object]
-    require_empty_queue: Callable[[Producers], object]
+    send_copy: Callable[[str, Producers], object]
+    require_short_queue: Callable[[Producers], object]
 
 
 @dataclass(frozen=True)
@@ -212,8 +212,8 @@ def _unpack_celery_message(name: str, packed: bytes) -> Message:
             first_pause,
             longest_wait,
             countdown=celery_messages.find_countdown(publications[0]),
-            send_copy=partial(_publish, app, [celery_messages.mark_as_copy(publications[0])]),
-            require_empty_queue=partial(_require_empty_queue, app, publications[0]),
+            send_copy=partial(_publish_copy, app, publications[0]),
+            require_short_queue=partial(_require_short_queue, app, publications[0]),
         )
     return Message(partial(_publish, app, publications), app, resending=resending)
 
@@ -267,12 +267,18 @@ def _publish(app: Any, publications: list[dict[str, Any]], producers: Producers)
         _publish(app, publications, producers)
 
 
-def _require_empty_queue(app: Any, publication: dict[str, Any], _producers: Producers) -> None:
-    from .celery_messages import is_queue_empty
+def _publish_copy(app: Any, publication: dict[str, Any], mark: str, producers: Producers) -> None:
+    from .celery_messages import mark_as_copy
+
+    _publish(app, [mark_as_copy(publication, mark)], producers)
+
+
+def _require_short_queue(app: Any, publication: dict[str, Any], _producers: Producers) -> None:
+    from .celery_messages import is_queue_short
 
     producer = _connect(app)  # A connection that was idle may be closed.
     with producer.connection:
-        if not is_queue_empty(producer, publication):
+        if not is_queue_short(producer, publication):
             raise LookupError("The message may still be in its queue.")
 
 

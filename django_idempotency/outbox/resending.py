@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from ..models import StagedTask
@@ -25,14 +26,14 @@ _UNREADABLE_FOR = 3600.0
 class _Copy(NamedTuple):
     row: StagedTask
     message: Message
-    require_empty_queue: Message
+    require_short_queue: Message
     next_pause: float
 
 
 def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
     """Send copies, and count ``tasks_resent``. Call this once in a sweep.
 
-    An overdue message may just wait in a long queue. So unless its queue is empty, a task gets only one copy: that of
+    An overdue message may just wait in a long queue. So unless its queue is short, a task gets only one copy: that of
     the message which is overdue the longest, and so the most likely to be lost.
     """
     if not staged_tasks.has_any(alias):
@@ -42,13 +43,12 @@ def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: Fals
         copies = _take_copies(alias, name, limit=1)
         if not copies:
             continue
-        is_empty = send_within(BATCH_SECONDS, [copies[0].require_empty_queue]) == [None]
-        while copies:
-            confirmed = _send(alias, copies)
-            sent += confirmed
-            if not is_empty or confirmed < len(copies) or should_stop():
-                break
-            copies = _take_copies(alias, name, limit=staged_tasks.BATCH)
+        if send_within(BATCH_SECONDS, [copies[0].require_short_queue]) == [None]:
+            # Not all: a worker holds messages with a countdown in its memory, where the broker does not count them.
+            copies += _take_copies(alias, name, limit=staged_tasks.BATCH - 1)
+        sent += _send(alias, copies)
+        if should_stop():
+            break
     return Counter(tasks_resent=sent) if sent else Counter()
 
 
@@ -76,8 +76,8 @@ def _prepare_copy(alias: str, row: StagedTask, waited: float) -> _Copy | None:
         return None
     return _Copy(
         row,
-        Message(message.resending.send_copy, message.broker),
-        Message(message.resending.require_empty_queue, message.broker),
+        Message(partial(message.resending.send_copy, str(row.expected_at)), message.broker),
+        Message(message.resending.require_short_queue, message.broker),
         next_pause=max(waited, message.resending.first_pause),  # So the pauses double.
     )
 

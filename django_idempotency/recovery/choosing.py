@@ -14,6 +14,9 @@ NEWEST = 1.0
 _SHORTEST_WAIT = 0.1
 """Seconds for which a busy system is left alone if it names no time."""
 
+_MOST_AHEAD = 60.0
+"""Seconds. A system that is back must not pay for its whole outage."""
+
 _ANSWERS_AFTER_RATE_LIMIT = 3
 """After a rate limit, a system must answer so often before it gets another helper."""
 
@@ -39,6 +42,8 @@ class SystemState:
 
     name: str
     seconds_used: float = 0.0
+    seconds_ahead: float = 0.0
+    """How much more time than others it has used in the sweep that this one continues."""
     place: float = OLDEST
     busy_until: float = 0.0
     helpers_started: int = 0
@@ -83,4 +88,11 @@ class SystemState:
 def choose_system(due: Iterable[SystemState], *, now: float) -> SystemState | None:
     """Return the system that has used the least time, so that a slow one holds up no other. None if all are busy."""
     ready = [system for system in due if system.busy_until <= now]
-    return min(ready, key=lambda system: system.seconds_used, default=None)
+    return min(ready, key=lambda system: system.seconds_ahead + system.seconds_used, default=None)
+
+
+def find_seconds_ahead(systems: Iterable[SystemState]) -> dict[str, float]:
+    """Return what the next sweep must know. If one time-out uses up a task, the same system would always get it."""
+    totals = {system.name: system.seconds_ahead + system.seconds_used for system in systems}
+    least = min(totals.values(), default=0.0)
+    return {name: min(total - least, _MOST_AHEAD) for name, total in totals.items()}

@@ -26,6 +26,7 @@ from ..schedules import CONCURRENCY_HEADER
 from ..storage import backlog, store_for
 from ..storage.errors import error_class
 from . import sweeping
+from .choosing import find_seconds_ahead
 from .settling import SweptClaim
 from .sweeping import Assignment, Sweep
 from .time_limit import TimeLimit
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("django_idempotency")
 
 _DEFAULT_CONCURRENCY = 4
+_AHEAD_HEADER = "idempotency_seconds_ahead"
 _HELPER_HEADER = "idempotency_helper"
 
 _HANGS_AFTER = timedelta(minutes=2)
@@ -85,6 +87,7 @@ def _sweep_with_helpers(task: Task, alias: str, seconds: float, time_limit: Time
     sweep = Sweep(
         alias, seconds, _find_concurrency(task, alias), partial(_start_helper, task), time_limit.is_stopping, time_limit
     )
+    sweep.seconds_ahead = json.loads(_read_header(task, _AHEAD_HEADER) or "{}")
     has_claims = backlog.find_due_systems(alias) or backlog.find_paused_systems(alias)
     slot = take_slot(alias, 0, hangs_after=_HANGS_AFTER) if has_claims else None
     if slot is None:  # If there are claims, an earlier sweep is still at work on them.
@@ -95,7 +98,8 @@ def _sweep_with_helpers(task: Task, alias: str, seconds: float, time_limit: Time
     sweep.send_last_tasks()
     if sweep.is_out_of_time or time_limit.is_stopping():
         # The next scheduled sweep may just have found the slot in use. Tasks that wait in the queue come first.
-        _send(task, {"database": alias}, {})
+        seconds_ahead = find_seconds_ahead(sweep.systems.values())
+        _send(task, {"database": alias}, {_AHEAD_HEADER: json.dumps(seconds_ahead)})
     return counted + sweep.tasks
 
 

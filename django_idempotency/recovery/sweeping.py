@@ -15,7 +15,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from itertools import islice
 from math import inf
@@ -118,12 +118,13 @@ class Sweep:
     """Returns False if it cannot start another one."""
     should_stop: Callable[[], bool] = field(default=lambda: False)
     time_limit: TimeLimit = field(default_factory=TimeLimit)
+    seconds_ahead: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.tasks: Counter[str] = Counter()
         self.is_out_of_time = False
         self._deadline = time.monotonic() + self.seconds
-        self._systems: dict[str, SystemState] = {}
+        self.systems: dict[str, SystemState] = {}
         self._claims_of = cache(partial(DueClaims, self.alias))
 
     def run(self) -> Iterator[SweptClaim]:
@@ -183,14 +184,16 @@ class Sweep:
 
     def _find_due(self) -> list[SystemState]:
         names = backlog.find_due_systems(self.alias)
-        return [self._systems.setdefault(name, SystemState(name)) for name in names]
+        for name in names:
+            self.systems.setdefault(name, SystemState(name, seconds_ahead=self.seconds_ahead.get(name, 0.0)))
+        return [self.systems[name] for name in names]
 
     def _keep_those_owed_time(self, due: list[SystemState]) -> list[SystemState]:
         """Return the systems that may go on after the deadline. One long time-out can have used up the whole sweep."""
         now = time.monotonic()
         if now >= self._deadline + START_NO_MORE_AFTER:
             return []
-        fair_share = self.seconds / len(self._systems)
+        fair_share = self.seconds / len(self.systems)
         return [system for system in due if system.seconds_used < fair_share / 2 and system.busy_until <= now]
 
     def _settle_one(self, system: SystemState) -> SweptClaim | None:
@@ -247,6 +250,11 @@ def _settle_next(claims: DueClaims, place: float, time_limit: TimeLimit) -> Swep
     if swept is None:
         return None
     time_limit.has_worked = True
+    # An urgent claim may be turned away again for a reason of its own, such as the limit of one account. So the next
+    # one comes from the ordinary backlog, and shows whether the whole system is busy.
+    claims.skips_urgent = claims.was_urgent and swept.reply is SystemReply.BUSY
+    if claims.skips_urgent:
+        return replace(swept, reply=SystemReply.INCONCLUSIVE, retry_after=0.0)
     if swept.was_swept_before and swept.reply is SystemReply.ANSWERED:
         pauses.end_some(claims.alias, claims.system)
     return swept

@@ -24,12 +24,16 @@ class DueClaims:
         self.system = system
         self._options = _find_options(system)
         self.longest_timeout = max((each.timeout.total_seconds() for each in self._options.values()), default=0.0)
+        self.skips_urgent = False
+        self.was_urgent = False
+        """Whether the last claim was taken for its deadline."""
         self._urgent: list[UUID] = []
         self._next_look = 0.0
 
     def take(self, owner_token: UUID, *, place: float) -> Record | None:
         lease = current().LEASE.total_seconds()
-        record = self._take_urgent(owner_token, lease)
+        record = None if self.skips_urgent else self._take_urgent(owner_token, lease)
+        self.was_urgent = record is not None
         return record or backlog.take_due(self.alias, self.system, owner_token, lease=lease, place=place)
 
     def _take_urgent(self, owner_token: UUID, lease: float) -> Record | None:

@@ -47,6 +47,10 @@ def give_up(rows: Tasks, reason: str) -> int:
     return rows.update(due_at=as_kept(NEVER), resend_at=None, failures=F("failures") + 1, last_error=reason)
 
 
+def count_overdue(alias: str, *, by: float) -> int:
+    return StagedTask.objects.using(alias).filter(resend_at__lte=Later(Now(), Value(-by))).count()
+
+
 def find_overdue_names(alias: str) -> list[str]:
     return list(_select_overdue(alias).values_list("name", flat=True).distinct())
 

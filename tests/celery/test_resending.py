@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from unittest.mock import Mock
+from uuid import uuid4
 
 import pytest
 from celery import Celery
@@ -11,6 +12,7 @@ from django.db.models import F
 from django.urls import reverse
 from django.utils import timezone
 
+from django_idempotency.checks import find_health_faults
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.outbox import stage, staging
@@ -86,14 +88,15 @@ def test_lost_messages_are_sent_again_under_their_ids_with_growing_pauses(worker
 
 
 def test_a_long_queue_gets_one_copy_which_does_nothing_even_after_the_retention(worker):
-    for _ in range(5):
+    for _ in range(12):
         stage(receipt)
     assert sweep_after(60) == 1
-    for _ in range(5):
+    assert "11 sent tasks" in str(find_health_faults("default"))
+    for _ in range(12):
         worker.run()
     IdempotencyKey.objects.all().delete()
     worker.run()
-    assert mail.call_count == 5
+    assert mail.call_count == 12
 
 
 def test_no_copy_is_sent_during_a_countdown(worker):
@@ -142,3 +145,30 @@ def test_a_revoked_or_expired_task_is_not_sent_again(worker, expired):
     request = Mock(id=stage(receipt))
     task_revoked.send(receipt, request=request, expired=expired, terminated=False, signum=None)
     assert (sweep_after(60), StagedTask.objects.count()) == (0, expired)
+
+
+def test_a_copy_begins_no_second_series_of_retries(worker):
+    mail.side_effect = OSError
+    stage(receipt)
+    assert sweep_after(6) == 1
+    worker.run()
+    worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (1, 1)
+
+
+def test_the_retry_of_a_copy_runs(worker):
+    mail.side_effect = [OSError, None]
+    stage(receipt)
+    worker.fetch()
+    sweep_after(6)
+    worker.run()
+    worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (2, 0)
+
+
+def test_a_task_that_its_hard_time_limit_has_killed_is_given_up(start, broker):
+    now = timezone.now()
+    row = StagedTask.objects.create(id=uuid4(), staged_at=now, due_at=now, expected_at=now, resend_at=now)
+    broker.send("tests.hanging", task_id=str(row.pk))
+    start("worker")
+    eventually(StagedTask.objects.filter(resend_at=None, last_error="TimeLimitExceeded").exists, "it is given up")

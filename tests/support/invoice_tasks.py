@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import time
+from datetime import timedelta
 from typing import Any
 
 from celery import shared_task
@@ -39,3 +41,9 @@ def place(order):
 @worker_shutting_down.connect
 def announce_shutdown(**_):
     os.write(2, b"The tasks know of the shutdown.\n")  # The receiver of the package was connected before.
+
+
+@shared_task(base=IdempotentTask, name="tests.hanging", time_limit=1, resend_after=timedelta(minutes=5))
+@once(key=lambda: "hanging")
+def hanging():
+    time.sleep(300)

@@ -200,6 +200,20 @@ class TestDeadlines:
             run(workshop)
         assert [call.args[0] for call in bank.mock_calls] == [soon, later, later] + [{}] * 10
 
+    def test_urgent_keys_that_are_always_turned_away_do_not_block_the_backlog(self, workshop):
+        bank = Mock(side_effect=TimeoutError)
+        begin(workshop, self.declare(workshop, bank), 3)
+        bank.side_effect = NotExecuted
+        begin(workshop, self.declare(workshop, bank, give_up_after=timedelta(hours=1)), 3)
+
+        def throttle_one_account(options):
+            if options:
+                raise NotExecuted(retry_after=600)
+
+        bank.side_effect = throttle_one_account
+        swept = help_with(sweeping.Assignment(workshop.alias, "system:bank", 0.0, 60))
+        assert [each.outcome.value for each in swept] == ["postponed", "finished"] * 3
+
     def test_status_says_how_many_calls_will_be_given_up_and_each_is_counted_then(self, workshop):
         def status():
             with suppress(CommandError):
@@ -378,6 +392,12 @@ class TestCeleryMessages:
         assert (self.deliver(timelimit=(30, 25)), clock.now) == ({"postponed": 1}, 18)
         let_time_pass(workshop.alias, timedelta(minutes=1))
         assert (self.deliver(timelimit=(30, 25)), clock.now) == ({"finished": 1}, 27)
+
+    def test_a_system_whose_time_out_uses_up_a_task_goes_last_in_the_next_one(self, workshop, clock):
+        stuck(workshop, 4, then=clock.hang)
+        stuck(workshop, 3)
+        assert self.deliver(timelimit=(30, 20)) == {"postponed": 1}
+        assert self.deliver(self.messages.pop(), timelimit=(30, 20)) == {"finished": 3, "postponed": 1}
 
     def test_if_no_call_fits_each_task_makes_one_and_the_log_says_so(self, workshop, clock, caplog):
         stuck(workshop, 2)
