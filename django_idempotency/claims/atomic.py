@@ -66,6 +66,9 @@ class TransactionalClaim(Claim):
     block: Block
     """The transaction of the effect and the seal."""
 
+    has_undone_exception = False
+    """Whether the view has raised an exception that its framework turns into a response."""
+
     def begin(self) -> None:
         self._hooks_before: dict[str, int] = {}
         for alias, block in self.transactions.blocks.items():
@@ -80,6 +83,7 @@ class TransactionalClaim(Claim):
 
     def undo(self, error: BaseException | None = None) -> None:
         super().undo(error)
+        self.has_undone_exception |= error is not None
         self._explain_durable_block(error)
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()

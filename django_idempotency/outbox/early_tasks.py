@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial, wraps
@@ -24,6 +24,9 @@ is_staging: ContextVar[bool] = ContextVar("django_idempotency_is_staging", defau
 """Whether ``stage()`` is building a message. Celery sends its signal then, although nothing is published."""
 
 _watches_eager = Event()
+
+_eager_sender: ContextVar[Claim | None] = ContextVar("django_idempotency_eager_sender", default=None)
+"""The claim that has sent the eager task that is running. In production, a worker would run it outside that claim."""
 
 _HUEY_APP = "huey.contrib.djhuey"
 
@@ -54,16 +57,27 @@ def watch_eager_tasks() -> None:
     """For a rehearsal: tasks that the settings of tests run at once go to a broker in production."""
     _watches_eager.set()
     with suppress(ModuleNotFoundError):
-        task_class = import_module("celery").Task
-        apply_async = task_class.apply_async
+        canvas = import_module("celery.canvas")
+        # An eager chain, group or chord does not call apply_async() of its tasks.
+        workflows = [canvas.Signature.TYPES[name] for name in ("chain", "group", "chord")]
+        for sender in [import_module("celery").Task, *workflows]:
+            sender.apply_async = _check_if_eager(sender.apply_async)
 
-        @wraps(apply_async)
-        def check_and_apply(task: Any, /, *args: Any, **kwargs: Any) -> Any:
-            if task.app.conf.task_always_eager:
-                _check_celery_task(task.name)
+
+def _check_if_eager(apply_async: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(apply_async)
+    def check_and_apply(task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        claim = find_current_claim()
+        if claim is _eager_sender.get() or not task.app.conf.task_always_eager:
             return apply_async(task, *args, **kwargs)
+        _check_celery_task(task.name)
+        token = _eager_sender.set(claim)
+        try:
+            return apply_async(task, *args, **kwargs)
+        finally:
+            _eager_sender.reset(token)
 
-        task_class.apply_async = check_and_apply
+    return check_and_apply
 
 
 def _check_celery_task(sender: str, headers: Mapping[str, object] | None = None, **_: object) -> None:

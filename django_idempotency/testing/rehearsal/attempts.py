@@ -99,19 +99,19 @@ class Attempt:
 
 def explain_undone_writes(first: Attempt) -> str | None:
     """Return a warning if the key has rolled back what a view wrote before it refused the request."""
-    if first.has_failed:
+    match = first.find_match()
+    if first.has_failed or match is None:
         return None
     has_raised = first.has_raised or getattr(first.response, "exception", False)
-    if not has_raised and RequestOutcome.RELEASED not in first.outcomes:
-        return None
-    tables = first.writes.find_tables(has_raised=has_raised)
-    if not tables:
+    undone = first.writes.describe_undone(match.func, has_raised=has_raised)
+    if not undone:
         return None
     status = first.response.status_code
+    judged_as = max(status, 400)  # A form with errors counts as 400.
     return (
-        f"With a key, its {status} undoes the writes to {', '.join(tables)}. To keep them, such as a count of wrong "
-        f"PINs, return the response without raising, and set outcomes=OutcomeRules(by_status={{{status}: "
-        "Decision.SEAL}). Or write them in a middleware."
+        f"With a key, its {status} undoes {' and '.join(undone)}. To keep them, such as a count of wrong PINs, return "
+        f"the response without raising, and set outcomes=OutcomeRules(by_status={{{judged_as}: Decision.SEAL}}). Or "
+        "write them in a middleware."
     )
 
 

@@ -14,6 +14,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from ...core.contexts import contextmanager
@@ -30,6 +31,8 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal"
 
 _RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
 
+_on_commit = BaseDatabaseWrapper.on_commit
+
 
 def start_observing() -> None:
     counted.connect(_note_outcome)
@@ -39,6 +42,7 @@ def start_observing() -> None:
     connection_created.connect(_watch_connection)
     for connection in connections.all(initialized_only=True):
         _watch_connection(connection)
+    BaseDatabaseWrapper.on_commit = _note_hook  # type: ignore[method-assign,assignment]
     watch_eager_tasks()
 
 
@@ -84,6 +88,13 @@ def _note_logged_error(record: logging.LogRecord) -> bool:
     if attempt is not None and record.levelno >= logging.ERROR and not attempt.cause:
         attempt.cause = _RECORD_ID.sub("The key", record.getMessage()).partition("\n")[0]
     return True
+
+
+def _note_hook(connection: BaseDatabaseWrapper, *args: Any, **kwargs: Any) -> None:
+    attempt = current_attempt.get()
+    if attempt is not None:
+        attempt.writes.add("its on_commit hooks", connection)
+    _on_commit(connection, *args, **kwargs)
 
 
 class _StatementWatcher(db.TransparentWrapper):

@@ -1,4 +1,4 @@
-"""Notice the writes of a view that would have stayed without a key."""
+"""Notice the writes and ``on_commit`` hooks of a view that would have stayed without a key."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from django.db import connections
 
 from ...claims.atomic import TransactionalClaim
 from ...claims.claim import find_current_claim
+from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
+from ...internals.django.db_requests import has_opted_out
 
 _WRITE = re.compile(r"\s*(?:INSERT[A-Z ]*? INTO|UPDATE|DELETE FROM)\s+[`\"]?(?P<table>\w+)", re.IGNORECASE)
 _ROLLBACK = re.compile(r"ROLLBACK TO SAVEPOINT\s+[`\"]?(?P<savepoint>\w+)")
@@ -17,7 +19,7 @@ _ROLLBACK = re.compile(r"ROLLBACK TO SAVEPOINT\s+[`\"]?(?P<savepoint>\w+)")
 
 class _Write(NamedTuple):
     alias: str
-    table: str
+    description: str
     savepoints: tuple[Any, ...]
     claim: TransactionalClaim
 
@@ -28,27 +30,42 @@ class Writes:
 
     def note(self, sql: str, connection: Any, rowcount: int) -> None:
         """Call this after each statement."""
-        claim = find_current_claim()
-        while claim is not None and claim.outer is not None:
-            claim = claim.outer
-        # Once the claim is ending, a rollback is this package's, and not the view's.
-        if not isinstance(claim, TransactionalClaim) or claim.patches.is_ending:
+        if _find_running_claim() is None:
             return
         if rollback := _ROLLBACK.match(sql):
             self._writes = [each for each in self._writes if rollback["savepoint"] not in each.savepoints]
         write = _WRITE.match(sql)
-        if write is None or connection.alias not in claim.transactions.blocks:
-            return
         has_changed_rows = rowcount != 0 or "RETURNING" in sql  # SQLite counts those rows only when they are read.
-        if has_changed_rows and not write["table"].startswith(("idempotency_key", "django_session")):
-            _blocks, savepoints = db.read_nesting(connection)
-            self._writes.append(_Write(connection.alias, write["table"], tuple(savepoints), claim))
+        if write and has_changed_rows and not write["table"].startswith(("idempotency_key", "django_session")):
+            self.add(f"the writes to {write['table']}", connection)
 
-    def find_tables(self, *, has_raised: bool) -> list[str]:
-        """Return the tables whose writes neither the view nor ATOMIC_REQUESTS would have rolled back."""
-        tables = set()
-        for write in self._writes:
-            is_rolled_back = has_raised or write.alias in write.claim.health.marked_for_rollback
-            if not (is_rolled_back and connections[write.alias].settings_dict["ATOMIC_REQUESTS"]):
-                tables.add(write.table)
-        return sorted(tables)
+    def add(self, description: str, connection: Any) -> None:
+        claim = _find_running_claim()
+        if claim is not None and connection.alias in claim.transactions.blocks:
+            _blocks, savepoints = db.read_nesting(connection)
+            self._writes.append(_Write(connection.alias, description, tuple(savepoints), claim))
+
+    def describe_undone(self, view: object, *, has_raised: bool) -> list[str]:
+        """Return what the key has rolled back, but neither the view nor ATOMIC_REQUESTS would have.
+
+        :param has_raised: in a way that ATOMIC_REQUESTS notices.
+        """
+        undone = set()
+        for alias, description, _savepoints, claim in self._writes:
+            if not (claim.has_undone_exception or claim.ended is RequestOutcome.RELEASED):
+                continue
+            is_atomic = connections[alias].settings_dict["ATOMIC_REQUESTS"] and not has_opted_out(view, alias)
+            has_failed = has_raised or alias in claim.health.marked_for_rollback
+            if not (is_atomic and has_failed):
+                undone.add(description)
+        return sorted(undone)
+
+
+def _find_running_claim() -> TransactionalClaim | None:
+    claim = find_current_claim()
+    while claim is not None and claim.outer is not None:
+        claim = claim.outer
+    # Once the claim is ending, a rollback is this package's, and not the view's.
+    if not isinstance(claim, TransactionalClaim) or claim.patches.is_ending:
+        return None
+    return claim

@@ -85,9 +85,11 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
     assert "Endpoints: 6 replayed, 5 not tried, 3 ran twice, " in listing
     assert "Orders:token:POST\n    warned: " in listing
-    assert "Orders:pin:POST\n    warned: With a key, its 403 undoes the writes to auth_group." in listing
-    assert "Orders:early:POST\n    warned: The task rehearsed.urls.notify is queued before the COMMIT" in listing
-    assert listing.count("undoes the writes") == 2
+    assert (
+        "pin:POST\n    warned: With a key, its 403 undoes its on_commit hooks and the writes to auth_group" in listing
+    )
+    assert re.findall(r"The task (\S+) is queued before", listing) == ["celery.chain", "rehearsed.urls.notify"]
+    assert listing.count(" undoes ") == 2
     assert "f00dfeed" not in listing
 
 

@@ -24,7 +24,12 @@ app = Celery(broker="memory://localhost/", task_always_eager=True, fixups=[])
 
 
 @app.task
-def notify(): ...
+def notify():
+    follow_up.delay()
+
+
+@app.task
+def follow_up(): ...
 
 
 def create_row():
@@ -56,6 +61,7 @@ class Orders(ViewSet):
             return Response(create_row())
 
     def pin(self, request):
+        transaction.on_commit(notify.delay)
         create_row()
         return Response(status=200 if request.data.get("pin") else 403)
 
@@ -70,11 +76,12 @@ class Orders(ViewSet):
 
     def early(self, request):
         notify.delay()
+        (notify.si() | notify.si()).delay()
         return Response()
 
     def timely(self, request):
         transaction.on_commit(notify.delay)
-        notify.apply()
+        follow_up.apply()
         return Response()
 
     def deactivate(self, request):
