@@ -19,6 +19,8 @@ class Findings:
     charges: Charges
     causes: dict[str, str]
     """Why nothing accounts for a value."""
+    failed_later: list[str]
+    """The keys whose payment was accepted and has failed since, as a bank debit can. They are no findings."""
     limit: int | None
     """How many of each kind are listed. So no number of unknown values can displace a double charge."""
 
@@ -43,6 +45,8 @@ class Findings:
             "repeated": {value: lines for value, lines in charges.repeated.items() if value in shown},
             "rows_without_key": len(charges.lines_without_value),
             "failed_rows": charges.failed_rows,
+            "failed_later": self.failed_later[: self.limit],
+            "rows_of_other_origin": charges.rows_of_other_origin,
             "column": charges.column,
             "skipped_lines": charges.skipped_lines,
         }
@@ -59,6 +63,13 @@ class Findings:
             yield f"  {self._name_lines(charges.lines_without_value)}: {_NO_VALUE}"
         if charges.failed_rows:
             yield f"Not counted as charges: {number_of(charges.failed_rows, 'failed row')}."
+        if self.failed_later:
+            yield f"Accepted at first, and not paid in the end: {number_of(len(self.failed_later), 'payment')}."
+            for key in self.failed_later[: self.limit]:
+                yield f"  {key}"
+        if charges.rows_of_other_origin:
+            rows = number_of(charges.rows_of_other_origin, "row")
+            yield f"Not compared: {rows} with a session, an invoice or a key in another column."
         if charges.skipped_lines:
             skipped = self._name_lines(charges.skipped_lines)
             yield f"Read column {charges.column}. Skipped as header or total: {skipped}."

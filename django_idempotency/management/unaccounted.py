@@ -45,18 +45,18 @@ def run(output: Output, options: Options, limit: int | None) -> None:
     if not (options["against"] and (steps or fields)):
         raise CommandError("Pass --against FILE with --step NAME for derived keys, or with --field for references.")
     charges = _read(options, fields)
-    compared, left = _compare(options, charges, steps, fields)
-    findings = Findings(charges, left, limit)
+    compared, findings = _compare(options, charges, steps, fields, limit)
     output.print_reports(compared, findings.describe(), **findings.document())
     if findings.count:
         raise CommandError(f"Not accounted for: {findings.count}.", returncode=reports.NEEDS_ATTENTION)
 
 
 def _compare(
-    options: Options, charges: Charges, steps: list[str], fields: list[Field[Any, Any]]
-) -> tuple[list[reports.DatabaseReport], dict[str, str]]:
-    """Return the databases that were searched, and the values that nothing accounts for, each with the cause."""
+    options: Options, charges: Charges, steps: list[str], fields: list[Field[Any, Any]], limit: int | None
+) -> tuple[list[reports.DatabaseReport], Findings]:
+    """Return the databases that were searched, and what was found."""
     left = dict.fromkeys(charges.values, _UNKNOWN)
+    failed_later: list[str] = []
     searched: set[Field[Any, Any]] = set()
 
     def strike_off(report: reports.DatabaseReport) -> None:
@@ -66,11 +66,13 @@ def _compare(
             for reference in accounting.find_references(report.database, charged, field):
                 del left[reference]
         for key, status in accounting.find_records(report.database, left, steps):
-            cause = _compare_outcomes(status, has_failed=key in charges.failed)
+            cause = _compare_outcomes(status, is_unpaid=key in charges.failed or key in charges.refunded)
             if cause:
                 left[key] = cause
-            else:
-                del left[key]
+                continue
+            del left[key]
+            if key in charges.failed and status and status < 400:
+                failed_later.append(key)
 
     compared = reports.report_each(options, reports.DatabaseReport, strike_off)
     reports.raise_errors(compared)  # Before the list, which would have all that the failed database accounts for.
@@ -79,18 +81,16 @@ def _compare(
     for value in charges.failed:
         if left.get(value) == _UNKNOWN:  # Nothing was charged, so nothing had to be booked.
             del left[value]
-    return compared, left
+    return compared, Findings(charges, left, failed_later, limit)
 
 
-def _compare_outcomes(status: int | None, *, has_failed: bool) -> str | None:
+def _compare_outcomes(status: int | None, *, is_unpaid: bool) -> str | None:
     """Return how the response of a record disagrees with the export, or None if they agree."""
     if status is None:
         return "in flight"
     # A retry after lost commits leaves a record, even if it fails and books nothing.
-    if status >= 400 and not has_failed:
+    if status >= 400 and not is_unpaid:
         return f"sealed with {status}"
-    if status < 400 and has_failed:
-        return f"failed, but sealed with {status}"
     return None
 
 

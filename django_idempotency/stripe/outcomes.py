@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NoReturn
 
 import stripe
 
@@ -52,20 +52,23 @@ def raise_if_conclusive(error: stripe.StripeError, *, has_earlier_doubt: bool, i
         and (not has_earlier_doubt or is_replay(error.headers) or is_absent)
     )
     if is_final:
-        _log_if_mistake(error)
-        raise Declined(_as_refusal(error.error.to_dict())) from error
+        decline(error)
 
 
-def _log_if_mistake(error: stripe.StripeError) -> None:
-    # A customer can cause the other codes, such as amount_too_small. The message can quote a customer's data.
-    if isinstance(error, stripe.InvalidRequestError) and (not error.code or error.code.startswith("parameter_")):
+def decline(error: stripe.StripeError) -> NoReturn:
+    """Raise ``Declined``. Unless the payment method was refused, the shop must hear of it too."""
+    if not isinstance(error, stripe.CardError):
+        # Stripe's message is left out, because it can quote a customer's data.
         logger.error(
-            "Stripe has refused a request as invalid (code %r, parameter %r), so the call raises Declined. "
-            "Correct your parameters. Stripe's logs have the details under the request %s.",
+            "Stripe has refused a request with status %s (code %r, parameter %r), so the call raises Declined. "
+            "Stripe's logs have the details under the request %s.",
+            error.http_status,
             error.code,
-            error.param,
+            getattr(error, "param", None),
             error.request_id,
         )
+    details = error.error.to_dict() if error.error else {}
+    raise Declined(_as_refusal(details)) from error
 
 
 def will_repeat(error: stripe.StripeError) -> bool:

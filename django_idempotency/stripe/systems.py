@@ -26,12 +26,25 @@ from ..operations import (
     System,
 )
 from ..recovery import answer_call
+from .deletions import delete_again, is_deletion
 from .events import find_answering_event, read_event
 from .lookups import Lookup, find_earliest
-from .outcomes import CONFIRMS, KEY, KEY_WAS_USED, is_replay, key_of, outcome_of, raise_if_conclusive, will_repeat
+from .outcomes import (
+    CONFIRMS,
+    KEY,
+    KEY_WAS_USED,
+    decline,
+    is_replay,
+    key_of,
+    outcome_of,
+    raise_if_conclusive,
+    will_repeat,
+)
 
 _RETENTION = timedelta(hours=24)
 """Stripe keeps a key for at least this long."""
+
+_KEEP_TRYING_FOR = timedelta(days=365)
 
 
 class Stripe:
@@ -50,14 +63,15 @@ class Stripe:
     def __init__(
         self, api_key: str, *, name: str = "stripe", timeout: timedelta = timedelta(seconds=30), **client_options: Any
     ) -> None:
-        if not isinstance(api_key, str) or not api_key:
-            raise ImproperlyConfigured("Stripe(api_key) takes your secret key as text that is not empty.")
+        api_key = _clean_api_key(api_key)
         if refused := client_options.keys() & {"http_client", "stripe_account", "stripe_context"}:
             raise ImproperlyConfigured(
                 f"Stripe() does not take {', '.join(sorted(refused))}. It makes its HTTP client from timeout and "
                 "proxy, and each call takes a stripe_account."
             )
-        self._other_calls = System(name, takes_keys=True, resolver=None, timeout=timeout, retention=_RETENTION)
+        make_system = partial(System, takes_keys=True, resolver=None, timeout=timeout, retention=_RETENTION)
+        self._other_calls = make_system(name)
+        self._owed_calls = make_system(f"{name}.owed", give_up_after=_KEEP_TRYING_FOR)
         self._is_live = "test" not in api_key.split("_")
         # The SDK has no time-out for a single request.
         http_client = stripe.RequestsClient(timeout=timeout.total_seconds(), proxy=client_options.pop("proxy", None))
@@ -66,16 +80,27 @@ class Stripe:
         self.payment_intents = StripeResource(f"{name}.payment_intents", v1.payment_intents, timeout)
         self.transfers = StripeResource(f"{name}.transfers", v1.transfers, timeout)
         # A late charge surprises a customer, but a refund is still owed after an outage.
-        self.refunds = StripeResource(f"{name}.refunds", v1.refunds, timeout, give_up_after=timedelta(days=365))
+        self.refunds = StripeResource(f"{name}.refunds", v1.refunds, timeout, give_up_after=_KEEP_TRYING_FOR)
         self._resources = {"payment_intent": self.payment_intents, "refund": self.refunds, "transfer": self.transfers}
-        self.systems: list[System] = [self._other_calls, *self._resources.values()]
+        self.systems: list[System] = [self._other_calls, *self._resources.values(), self._owed_calls]
 
     def call(
-        self, op: Op, name: str, method: Callable[..., Any], /, *arguments: Any, stripe_account: str | None = None
+        self,
+        op: Op,
+        name: str,
+        method: Callable[..., Any],
+        /,
+        *arguments: Any,
+        stripe_account: str | None = None,
+        is_harmless: bool = False,
+        keep_trying: bool = False,
     ) -> dict[str, Any]:
-        """Make any other POST of API v1 as the step ``name``. If it gets no answer, it is sent again under its key.
+        """Make any other POST or DELETE of API v1 as the step ``name``. If it gets no answer, it is sent again.
 
         :param method: of ``client.v1``, such as ``client.v1.payment_intents.capture``. It gets the ``arguments``.
+        :param is_harmless: the request moves no money unless you use its result, like a new Checkout Session. An error
+            that Stripe would repeat, such as a 500, then raises ``Declined`` instead of ending in review.
+        :param keep_trying: try for a year while Stripe turns the request away, as for a refund.
         :raises Declined: Stripe has refused the request.
         """
         if not callable(method):
@@ -85,8 +110,23 @@ class Stripe:
         if event_type:
             # Unlike a phase, a patch is recorded with the call, and fits the records that were begun without it.
             op.patched(_name_patch(name, event_type))
-        send = partial(_send, op, partial(method, *arguments), account)
-        return dict(op.call(name, send, system=self._other_calls))
+
+        def send(key: str) -> Any:
+            is_repeated_deletion = is_deletion(method) and op.current_call.has_earlier_doubt
+            request = partial(method, *arguments)
+            if is_repeated_deletion:
+                request = partial(delete_again, method, arguments)
+            try:
+                return _send(op, request, account, key)
+            except stripe.StripeError as error:
+                if is_repeated_deletion:  # The object is not gone, so no earlier attempt has deleted it.
+                    raise_if_conclusive(error, has_earlier_doubt=False)
+                if is_harmless and will_repeat(error):
+                    decline(error)
+                raise
+
+        system = self._owed_calls if keep_trying else self._other_calls
+        return dict(op.call(name, send, system=system))
 
     def answer(self, event: Mapping[str, Any] | stripe.Event | stripe.v2.core.EventNotification) -> bool:
         """Answer the open call whose result is the object of this event, and return whether there was one.
@@ -109,7 +149,7 @@ class Stripe:
         def is_of_this_call(record: Record) -> bool:
             call = record.progress.open_call
             return (
-                call.system == self._other_calls.name
+                call.system in (self._other_calls.name, self._owed_calls.name)
                 and _name_patch(call.name, fields["type"]) in call.patches
                 and fields.get("account") == _recorded_account(record)
                 and fields["created"] >= find_earliest(call.started_at)
@@ -198,6 +238,14 @@ class StripeResource(System):
         found = Lookup(self._service, call.key, call.started_at, options, params={}).find()
         # DidNotHappen never frees the key. The call is reversed, or left to a person.
         return (outcome_of(found) if found else None) or DidNotHappen()
+
+
+@sensitive_variables()
+def _clean_api_key(api_key: object) -> str:
+    """Strip the line break of a secrets file. The HTTP client would quote a key that fits no header in its error."""
+    if not isinstance(api_key, str) or not api_key.strip() or not api_key.strip().isprintable():
+        raise ImproperlyConfigured("Stripe(api_key) takes your secret key as one line of text that is not empty.")
+    return api_key.strip()
 
 
 def _settle_by_lookup(lookup: Lookup, error: stripe.StripeError) -> Any:

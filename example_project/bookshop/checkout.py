@@ -7,6 +7,7 @@ the URLs instead, so that the rest of the example runs without the extra ``strip
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 from urllib.parse import urljoin
@@ -35,7 +36,7 @@ def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
     order_page = urljoin(site, reverse("bookshop:order", args=[order]))
     params = op.phase("params", lambda: describe_session(order, product, order_page))
     try:
-        session = STRIPE.call(op, "session", STRIPE.client.v1.checkout.sessions.create, params)
+        session = STRIPE.call(op, "session", STRIPE.client.v1.checkout.sessions.create, params, is_harmless=True)
     except Declined:
         return op.finish(lambda: orders.advance(order, "failed"), status=303, headers=[("Location", order_page)])
 
@@ -48,7 +49,7 @@ def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
 def describe_session(order: str, product: str, order_page: str) -> dict[str, Any]:
     price = {"currency": "eur", "unit_amount": PRICE, "product_data": {"name": Product(product).label}}
     in_two_hours = int(time.time()) + 2 * 3600
-    params = {"mode": "payment", "success_url": order_page, "expires_at": in_two_hours}
+    params = {"mode": "payment", "success_url": order_page, "expires_at": in_two_hours, "metadata": {"order": order}}
     if product == Product.CLUB:
         price["recurring"] = {"interval": "month"}
         params["mode"] = "subscription"
@@ -71,7 +72,7 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
     except Declined as declined:
         code = declined.result["code"]
         return op.finish(lambda: {"code": code}, status=402)
-    return op.finish(lambda: orders.record_renewal(intent))
+    return op.finish(lambda: orders.record_intent(intent))
 
 
 @operation("bookshop.charge_promptly", systems=STRIPE.systems)
@@ -79,16 +80,21 @@ def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
     intents = STRIPE.client.v1.payment_intents
     params = describe_charge(customer, card)
     params["capture_method"] = "manual"
+    params["metadata"] = {"pays": order}
     try:
         intent = STRIPE.payment_intents.create(op, "authorize", params)
-        is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))
-        if is_late:
-            STRIPE.call(op, "cancel", intents.cancel, intent["id"])
-            return op.finish(lambda: orders.advance(order, "failed"), status=402)
-        STRIPE.call(op, "capture", intents.capture, intent["id"])
     except Declined:
         return op.finish(lambda: orders.advance(order, "failed"), status=402)
-    return op.finish(lambda: orders.advance(order, "paid"))
+
+    is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))
+    if not is_late:
+        with suppress(Declined):
+            STRIPE.call(op, "capture", intents.capture, intent["id"])
+            return op.finish(lambda: orders.record_payment(order, intent["id"]))
+
+    with suppress(Declined):  # The hold has ended already.
+        STRIPE.call(op, "cancel", intents.cancel, intent["id"], keep_trying=True)
+    return op.finish(lambda: orders.advance(order, "failed"), status=402)
 
 
 def describe_charge(customer: str, card: str) -> dict[str, Any]:

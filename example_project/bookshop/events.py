@@ -15,7 +15,15 @@ def handle_event(event: dict[str, Any]) -> None:
         case "checkout.session.async_payment_failed":
             orders.record_session(event["data"]["object"], has_failed=True)
         case "invoice.paid":
-            orders.record_invoice(event["data"]["object"])
+            invoice = event["data"]["object"]
+            orders.record_invoice(invoice, list_lines(invoice))
         case "payment_intent.succeeded":
-            orders.record_renewal(event["data"]["object"])
+            orders.record_intent(event["data"]["object"])
     STRIPE.answer(event)
+
+
+def list_lines(invoice: dict[str, Any]) -> list[dict[str, Any]]:
+    if not invoice["lines"]["has_more"]:
+        return list(invoice["lines"]["data"])
+    lines = STRIPE.client.v1.invoices.line_items.list(invoice["id"])
+    return [line.to_dict() for line in lines.auto_paging_iter()]

@@ -20,7 +20,9 @@ class Order(models.Model):
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     product = models.CharField(max_length=20, choices=Product.choices)
     status = models.CharField(max_length=20, default="open")
-    session = models.CharField(max_length=255, null=True, unique=True, help_text="The id of its Checkout Session.")
+    session = models.CharField(max_length=255, null=True, unique=True, help_text="The id of its latest session.")
+    paid_by = models.CharField(max_length=255, blank=True, default="", help_text="The id of its first payment.")
+    paid_until = models.DateTimeField(null=True, help_text="The end of the last paid period of its subscription.")
     created_at = models.DateTimeField(auto_now_add=True)
 
     def __str__(self) -> str:
@@ -35,7 +37,7 @@ class Shipment(models.Model):
 
 
 class Credit(models.Model):
-    """One paid month of the book club."""
+    """One month of the book club that a renewal has paid for."""
 
     order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="credits")
     paid_by = models.CharField(max_length=255, unique=True, help_text="The id of an invoice or a payment intent.")

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+import logging
+from datetime import datetime, timedelta
 from typing import Any
 
 from django.db import transaction
+from django.db.models import Q
 from django.utils import timezone
 
 from .models import Credit, Order, Product, Renewal, Shipment
+
+logger = logging.getLogger(__name__)
 
 
 @transaction.atomic
@@ -23,25 +27,51 @@ def advance(pk: str, status: str) -> None:
         Shipment.objects.create(order=order)
 
 
-def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None:
-    order = Order.objects.filter(session=session["id"]).first()
-    if order is None or session["status"] == "open":
-        return
-    if has_failed or session["status"] == "expired":
-        advance(order.pk, "failed")
-    elif session["payment_status"] in ("paid", "no_payment_required"):
+@transaction.atomic
+def record_payment(pk: str | None, payment: str) -> None:
+    order = Order.objects.select_for_update().filter(pk=pk).first()
+    if order is None:
+        logger.error("The payment %s belongs to no order.", payment)
+    elif not order.paid_by:
+        order.paid_by = payment
+        order.save()
         advance(order.pk, "paid")
-    else:
-        advance(order.pk, "processing")
+    elif order.paid_by != payment:
+        logger.error("Order %s was paid a second time. Refund %s, and cancel any subscription of it.", pk, payment)
 
 
-def record_invoice(invoice: dict[str, Any]) -> None:
-    if invoice["billing_reason"] not in ("subscription_create", "subscription_cycle"):
-        return  # Other invoices, such as for a change of the plan, pay for no new month.
-    metadata = invoice["parent"]["subscription_details"]["metadata"] or {}
-    order = Order.objects.filter(pk=metadata.get("order")).first()
-    if order is not None:
-        Credit.objects.get_or_create(paid_by=invoice["id"], order=order)
+@transaction.atomic
+def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None:
+    metadata = session["metadata"] or {}
+    is_its_order = Q(pk=metadata.get("order")) | Q(session=session["id"])
+    order = Order.objects.select_for_update().filter(is_its_order).first()
+    if session["status"] == "complete" and session["payment_status"] != "unpaid":
+        record_payment(order.pk if order else None, session["id"])
+    elif order is None:
+        return
+    elif session["status"] == "complete":
+        advance(order.pk, "failed" if has_failed else "processing")
+    elif session["status"] == "expired" and order.status == "open" and order.session == session["id"]:
+        advance(order.pk, "failed")
+
+
+@transaction.atomic
+def record_invoice(invoice: dict[str, Any], lines: list[dict[str, Any]]) -> None:
+    # The line of a trial costs nothing, and that of unused time is negative.
+    period_ends = [line["period"]["end"] for line in lines if line["amount"] > 0]
+    if not period_ends:
+        return
+    parent = invoice["parent"] or {}
+    subscription = parent.get("subscription_details") or {}
+    metadata = subscription.get("metadata") or {}
+    order = Order.objects.select_for_update().filter(pk=metadata.get("order")).first()
+    if order is None:
+        logger.error("The payment %s belongs to no order.", invoice["id"])
+        return
+    paid_until = datetime.fromtimestamp(max(period_ends), timezone.get_default_timezone())
+    if order.paid_until is None or order.paid_until < paid_until:
+        order.paid_until = paid_until
+        order.save()
 
 
 def begin_renewal(pk: str, month: str) -> bool:
@@ -50,10 +80,17 @@ def begin_renewal(pk: str, month: str) -> bool:
     return is_new
 
 
-def record_renewal(intent: dict[str, Any]) -> None:
-    order = Order.objects.filter(pk=intent["metadata"].get("renews")).first()
-    if order is not None and intent["status"] == "succeeded":
-        Credit.objects.get_or_create(paid_by=intent["id"], order=order)
+def record_intent(intent: dict[str, Any]) -> None:
+    """Book the charge of a saved card. The intents of sessions and invoices lack this metadata, and are skipped."""
+    if intent["status"] != "succeeded":
+        return
+    metadata = intent["metadata"]
+    if "pays" in metadata:
+        record_payment(metadata["pays"], intent["id"])
+    elif Order.objects.filter(pk=metadata.get("renews")).exists():
+        Credit.objects.get_or_create(paid_by=intent["id"], order_id=metadata["renews"])
+    elif "renews" in metadata:
+        logger.error("The payment %s belongs to no order.", intent["id"])
 
 
 def find_age(pk: str) -> timedelta:

@@ -27,7 +27,7 @@ def pay(op: Op, *, owner: int, amount: int, token: str) -> Answer:
         "currency": "eur",
         "confirm": True,
         "confirmation_token": token,
-        "allowed_payment_method_types": ["card", "sepa_debit"],
+        "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
         "metadata": {"payment": payment_id},
     }
     try:
@@ -61,14 +61,17 @@ def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
     charge_params = {
         **shared_params,
         "confirm": True,
-        "allowed_payment_method_types": ["card"],
-        "error_on_requires_action": True,
+        "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
+        "excluded_payment_method_types": ["sepa_debit"],  # It takes days.
         "confirmation_token": token,
     }
     try:
         intent = STRIPE.payment_intents.create(op, "charge", charge_params)
     except Declined as declined:
         return op.finish(partial(books.record_refusal, payment_id, declined.result), status=402)
+    if intent["status"] == "requires_action":  # Nobody gets its client secret, so it can never be paid.
+        refusal = {"code": "authentication_required", "payment_intent": intent["id"]}
+        return op.finish(lambda: books.record_refusal(payment_id, refusal), status=402)
     op.phase("record", lambda: books.record_payment(payment_id, intent["id"], intent["status"]))
     if intent["status"] != "succeeded":  # After a 500, the intent can be found while it is still processing.
         raise RuntimeError("The buyer has not paid yet, so a person must decide about the transfer.")

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from typing import Any
 
 from django.conf import settings
@@ -21,6 +22,8 @@ from django_idempotency.webhooks import webhook_policy
 
 from . import books, checkout
 from .models import Payment
+
+logger = logging.getLogger(__name__)
 
 
 class AmountRequest(serializers.Serializer[Any]):
@@ -79,6 +82,8 @@ def stripe_event(request: HttpRequest) -> HttpResponse:
         payment = Payment.objects.filter(pk=payment_id).first()
         if payment is not None:
             books.record_payment(payment.pk, stripe_object["id"], stripe_object["status"])
+        elif payment_id and stripe_object["status"] == "succeeded":
+            logger.error("The intent %s has succeeded, but its payment is not in the books.", stripe_object["id"])
     elif stripe_object["object"] == "refund":
         intent_id = stripe_object["payment_intent"]
         if intent_id and Payment.objects.filter(intent=intent_id).exists():

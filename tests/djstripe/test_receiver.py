@@ -1,5 +1,6 @@
 """The receiver of the Checkout guide, behind the webhook view of dj-stripe."""
 
+from datetime import datetime, timezone
 from importlib import import_module
 from unittest.mock import patch
 
@@ -43,12 +44,13 @@ def test_djstripe_fulfils_on_redelivery_after_the_receiver_has_failed(shop):
     assert Shipment.objects.count() == 1
 
 
-def test_djstripe_credits_an_invoice_with_two_event_ids_once(shop):
+def test_djstripe_extends_a_subscription_by_an_invoice_with_two_event_ids(shop):
     shop.start("club")
-    shop.stripe.change(shop.stripe.pay_invoice("subscription_cycle"), "paid")
+    end = datetime(2027, 2, 1, tzinfo=timezone.utc)
+    shop.stripe.change(shop.stripe.pay_invoice("subscription_cycle", (2000, end)), "paid")
     shop.deliver()
     assert Event.objects.filter(type="invoice.paid").count() == 2
-    assert Credit.objects.count() == 1
+    assert Order.objects.get().paid_until == end
 
 
 def test_an_event_from_djstripe_answers_an_open_call(shop):

@@ -2,6 +2,7 @@
 
 import json
 from importlib import import_module
+from importlib.resources import files
 from types import ModuleType
 from unittest.mock import patch
 
@@ -47,6 +48,11 @@ def shop(committed, imported_shop, settings, monkeypatch):
         yield Shop(server)
 
 
+def is_subscribed(event):
+    receivers = files("example_project.bookshop").joinpath("receivers.py").read_text()
+    return f'"{event["type"]}"' in receivers
+
+
 class Shop:
     webhook_url = "/bookshop/events/"
 
@@ -68,7 +74,8 @@ class Shop:
         return session
 
     def deliver(self, events=None):
-        for event in events or self.stripe.take_events():
+        """Deliver the given events, or else the new ones that the guide subscribes to."""
+        for event in events or filter(is_subscribed, self.stripe.take_events()):
             body = json.dumps(event)
             headers = StripeSignature(SECRET).sign(body)
             assert Client().post(self.webhook_url, body, "application/json", headers=headers).status_code == 200

@@ -1,7 +1,6 @@
 """The stand-in for Stripe, with Checkout Sessions, invoices, saved cards, and what dj-stripe retrieves."""
 
 import time
-from urllib.parse import urlsplit
 
 from .stripe_stand_in import Handler, StandIn, error
 
@@ -30,12 +29,13 @@ class CheckoutStandIn(StandIn):
     def complete(self, session, payment_status="paid"):
         self.change(session, "completed", status="complete", payment_status=payment_status)
 
-    def pay_invoice(self, billing_reason):
-        """Pay an invoice for the subscription of the latest session."""
+    def pay_invoice(self, billing_reason, *lines):
+        """Pay an invoice for the subscription of the latest session. A line is an amount and the end of its period."""
+        self.lines = [{"amount": amount, "period": {"end": int(end.timestamp())}} for amount, end in lines]
         parent = {"type": "subscription_details", "subscription_details": {"metadata": self.subscription_metadata}}
         customer = self.add("customer", {"metadata": {}})
         invoice = self.add("invoice", {}, billing_reason=billing_reason, parent=parent, customer=customer["id"])
-        self.change(invoice, "paid", status="paid")
+        self.change(invoice, "paid", status="paid", lines={"data": self.lines[:10], "has_more": len(lines) > 10})
         return invoice
 
     def create_payment_intent(self, params):
@@ -44,13 +44,12 @@ class CheckoutStandIn(StandIn):
 
 class CheckoutHandler(Handler):
     def do_GET(self):  # noqa: N802 - the name that http.server calls
-        name = urlsplit(self.path).path.rpartition("/")[2]
         if self.server.faults.get("retrieve"):
             self.respond(*self.server.faults["retrieve"].pop(0))
-        elif name in ("account", ACCOUNT["id"]):
+        elif self.name in ("account", ACCOUNT["id"]):
             self.respond(200, ACCOUNT)
-        elif name in self.server.objects:
-            self.respond(200, self.server.objects[name])
+        elif self.name == "lines":
+            self.respond(200, {"object": "list", "data": self.server.lines, "has_more": False})
         else:
             super().do_GET()
 

@@ -14,6 +14,8 @@ from threading import Thread
 from urllib.parse import parse_qsl, urlsplit
 from uuid import uuid4
 
+from .stripe_types import find_unknown_parameter
+
 DECLINE = {"type": "card_error", "code": "card_declined", "decline_code": "insufficient_funds", "message": "Declined."}
 THIN_EVENT = {
     "id": "evt_1",
@@ -90,6 +92,9 @@ class StandIn(ThreadingHTTPServer):
     def post(self, kind, params, key):
         """Return status, body and further headers, or None for no response."""
         self.posts.append(kind)
+        unknown = find_unknown_parameter(kind, params)
+        if unknown:
+            return error(400, "parameter_unknown", param=unknown)
         fault = self.faults[kind].pop(0) if self.faults.get(kind) else None
         if isinstance(fault, tuple):
             return fault
@@ -119,8 +124,8 @@ class StandIn(ThreadingHTTPServer):
         status = FIRST_STATUS.get(params.get("confirmation_token"))
         if params.get("confirm") and status is None:
             return error(400, "resource_missing", param="confirmation_token")
-        if status == "requires_action" and params.get("error_on_requires_action"):
-            status = "payment_failed"
+        if status == "processing" and params.get("excluded_payment_method_types[0]") == "sepa_debit":
+            return error(400, param="confirmation_token")
         if status == "succeeded" and params.get("capture_method") == "manual":
             status = "requires_capture"
         intent = self.add("payment_intent", params, status="requires_payment_method", client_secret="for the browser")
@@ -133,6 +138,8 @@ class StandIn(ThreadingHTTPServer):
         return 200, self.objects[params["id"]]
 
     def create_cancel(self, params):
+        if self.objects[params["id"]]["status"] in ("succeeded", "canceled"):
+            return error(400, "payment_intent_unexpected_state")
         self.advance(self.objects[params["id"]], "canceled")
         return 200, self.objects[params["id"]]
 
@@ -151,6 +158,17 @@ class StandIn(ThreadingHTTPServer):
 
     def create_customer(self, params):
         return (200, self.add("customer", params)) if "@" in params["email"] else error(400, "email_invalid")
+
+    def delete(self, name):
+        """A DELETE ignores its key. A canceled subscription can still be retrieved."""
+        found = self.objects.get(name)
+        if found is None or found.get("status") == "canceled":
+            return error(404, "resource_missing")
+        if found["object"] == "subscription":
+            self.change(found, "deleted", status="canceled")
+            return 200, found
+        del self.objects[name]
+        return 200, {"id": name, "object": found["object"], "deleted": True}
 
     def search(self, params):
         name, value = re.fullmatch(r"metadata\['(.+)'\]:'(.+)'", params["query"]).groups()
@@ -175,7 +193,25 @@ class StandIn(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        self.respond(*self.server.list(*self.read(urlsplit(self.path).query)))
+        if self.name in self.server.objects:
+            self.respond(200, self.server.objects[self.name])
+        elif self.path.startswith("/v1/subscriptions/"):
+            self.respond(*error(404, "resource_missing"))
+        else:
+            self.respond(*self.server.list(*self.read(urlsplit(self.path).query)))
+
+    def do_DELETE(self):
+        faults = self.server.faults.get("delete") or [None]
+        fault = faults.pop(0)
+        if fault == "lost request":
+            return
+        response = self.server.delete(self.name)
+        if fault != "lost answer":
+            self.respond(*response)
+
+    @property
+    def name(self):
+        return urlsplit(self.path).path.rpartition("/")[2]
 
     def do_POST(self):
         form = self.rfile.read(int(self.headers["Content-Length"])).decode()

@@ -35,11 +35,9 @@ REFUSAL = {"code", "decline_code", "message", "param", "payment_intent"}
 class Till:
     """An operation with one call, always under the same key. A test changes ``order`` as a deployment would."""
 
-    def __init__(self, stand_in, url=None, void=None, **options):
+    def __init__(self, stand_in, url=None, void=None, api_key="sk_test_none", **options):
         self.stand_in, self.order, self.account = stand_in, dict(ORDER), None
-        self.stripe = Stripe(
-            "sk_test_none", base_addresses={"api": url or stand_in.url}, max_network_retries=2, **options
-        )
+        self.stripe = Stripe(api_key, base_addresses={"api": url or stand_in.url}, max_network_retries=2, **options)
 
         @once(key="{number}")
         @operation("tests.till", systems=self.stripe.systems, void=void)
@@ -316,12 +314,48 @@ def test_what_is_no_event_is_refused(till, wrong):
 
 
 @pytest.mark.parametrize(
-    ("code", "is_logged"), [("parameter_unknown", True), (None, True), ("amount_too_small", False)]
+    ("status", "code"), [(400, "parameter_unknown"), (400, None), (400, "resource_missing"), (402, "card_declined")]
 )
-def test_only_a_mistake_of_the_shop_is_logged_beside_its_decline(till, stand_in, caplog, code, is_logged):
-    stand_in.faults["payment_intent"] = [error(400, code, param="colour")]
+def test_each_refusal_but_that_of_a_card_is_logged(till, stand_in, caplog, status, code):
+    stand_in.faults["payment_intent"] = [error(status, code, param="colour")]
     assert till.run().status == 402
-    assert ("parameter 'colour'" in caplog.text) == is_logged
+    assert ("parameter 'colour'" in caplog.text) == (status != 402)
+
+
+def test_the_stand_in_refuses_a_parameter_that_the_types_of_the_sdk_lack(till):
+    till.order["automatic_payment_methods"] = {"colour": "red"}
+    assert till.run().data["param"] == "automatic_payment_methods[colour]"
+
+
+def test_an_api_key_works_with_the_line_break_of_its_file(stand_in):
+    assert Till(stand_in, api_key="sk_test_none\r\n").run().status == 201
+
+
+def test_an_api_key_of_two_lines_is_refused_without_being_quoted():
+    with pytest.raises(ImproperlyConfigured, match="one line") as refused:
+        Stripe("sk_test_first\nsk_test_second")
+    assert "sk_test" not in str(refused.value)
+
+
+@pytest.mark.parametrize("fault", ["lost answer", "lost request"])
+@pytest.mark.parametrize(
+    ("kind", "method", "result"),
+    [
+        ("subscription", "subscriptions.cancel", {"status": "canceled"}),
+        ("customer", "customers.delete", {"deleted": True}),
+    ],
+)
+def test_a_delete_without_an_answer_finishes(till, stand_in, fault, kind, method, result):
+    name = stand_in.add(kind, {})["id"]
+    till.call = lambda op: till.stripe.call(op, "end", attrgetter(method)(till.stripe.client.v1), name)
+    till.fail(fault, kind="delete")
+    assert recover(minutes=5).data.items() >= {"id": name, **result}.items()
+
+
+def test_canceling_an_unknown_subscription_is_declined_after_a_lost_answer(till):
+    till.call = lambda op: till.stripe.call(op, "end", till.stripe.client.v1.subscriptions.cancel, "sub_unknown")
+    till.fail("lost answer", kind="delete")
+    assert recover(minutes=5).data["code"] == "resource_missing"
 
 
 def test_a_tunnel_that_the_proxy_refuses_is_not_executed(stand_in):

@@ -2,9 +2,9 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
-from threading import Barrier, Event
-from unittest.mock import Mock
+from datetime import datetime, timedelta, timezone
+from threading import Barrier, Event, get_ident
+from unittest.mock import Mock, patch
 
 import pytest
 from celery.exceptions import Retry
@@ -17,12 +17,13 @@ from django_idempotency.claims import claiming
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotExecuted
 from django_idempotency.recovery.sweeping import sweep
-from django_idempotency.storage.ages import claims_in_flight, needs_review
+from django_idempotency.storage.ages import claims_in_flight
 from django_idempotency.testing.operations import let_time_pass, recover_operations, run_operation
 from example_project.bookshop.models import Credit, Order, Shipment
 from tests.integration.tasks.test_idempotent_task import worker
 
 from .bookshop_fixtures import imported_shop, shop
+from .stripe_export import reconcile
 from .stripe_stand_in import error
 
 __all__ = ["imported_shop", "shop", "worker"]
@@ -30,6 +31,8 @@ __all__ = ["imported_shop", "shop", "worker"]
 pytestmark = pytest.mark.full
 
 BUSY = error(429, "rate_limit")
+JANUARY, FEBRUARY, MARCH = (datetime(2027, month, 15, tzinfo=timezone.utc) for month in (1, 2, 3))
+BY_SESSION = ("--column=Checkout Session ID", "--field=bookshop.Order.paid_by")
 
 
 def assert_order(status, *, shipments):
@@ -79,20 +82,56 @@ def test_a_lost_answer_is_recovered_although_the_clock_and_the_price_have_change
     assert shop.start()["id"] == Order.objects.get().session
 
 
-def test_a_session_that_stays_unanswered_until_it_expires_needs_review(shop):
+def test_a_session_that_stays_unanswered_until_it_expires_fails_its_order(shop):
     shop.stripe.faults["session"] = ["lost request"]
     shop.submit()
     shop.stripe.clock_offset = 7 * 3600
-    for hours in (7, 12):
-        let_time_pass("default", timedelta(hours=hours))
-        list(sweep("default", limit=1))
-    assert claims_in_flight("default").filter(needs_review()).count() == 1
-    assert not shop.stripe.objects
+    recover_operations(after=timedelta(hours=7))
+    assert_order("failed", shipments=0)
 
 
-def test_a_refused_session_leads_to_the_page_of_the_failed_order(shop):
-    shop.stripe.faults["session"] = [error(400, "amount_too_small")]
+@pytest.mark.parametrize("fault", [error(400, "resource_missing"), "saved 500", "saved 500 without effect"], ids=str)
+def test_a_refused_session_is_logged_and_leads_to_the_page_of_the_failed_order(shop, caplog, fault):
+    shop.stripe.faults["session"] = [fault]
     assert b"has failed" in shop.browser.get(shop.submit()["Location"]).content
+    assert "Stripe has refused a request" in caplog.text
+
+
+@pytest.fixture
+def tabs(shop):
+    """Two sessions of a shop whose order exists before the click."""
+    first = shop.start()
+    with patch.object(Order.objects, "create", return_value=Order.objects.get()):
+        run_operation(shop.checkout.start_checkout, owner=shop.user.pk, product="book", site="http://testserver/")
+    return first, shop.stripe.all("checkout.session")[1]
+
+
+@pytest.mark.parametrize("paid", [0, 1])
+@pytest.mark.parametrize("in_order", [list, reversed])
+def test_an_order_ships_once_whichever_of_its_sessions_is_paid(shop, tabs, caplog, paid, in_order):
+    shop.stripe.complete(tabs[paid])
+    shop.stripe.complete(tabs[paid])
+    shop.stripe.change(tabs[1 - paid], "expired", status="expired")
+    shop.deliver(in_order(shop.stripe.take_events()))
+    assert_order("paid", shipments=1)
+    assert "ERROR" not in caplog.text
+    assert reconcile(shop.stripe, *BY_SESSION) == 0
+
+
+def test_an_expired_session_does_not_fail_an_order_whose_debit_is_pending(shop, tabs):
+    shop.stripe.complete(tabs[0], "unpaid")
+    shop.stripe.change(tabs[1], "expired", status="expired")
+    shop.deliver()
+    assert_order("processing", shipments=0)
+
+
+def test_a_second_payment_for_an_order_is_reported(shop, tabs, caplog):
+    for session in tabs:
+        shop.stripe.complete(session)
+    shop.deliver()
+    assert_order("paid", shipments=1)
+    assert f"Refund {tabs[1]['id']}" in caplog.text
+    assert reconcile(shop.stripe, *BY_SESSION) == 3
 
 
 def test_a_delayed_payment_is_fulfilled_once_when_it_succeeds(shop):
@@ -143,9 +182,9 @@ def test_two_success_pages_and_the_webhook_at_once_get_200_and_fulfil_once(shop)
     all_three = Barrier(3, timeout=20)
 
     def lock_together(execute, sql, *arguments):
-        if "bookshop_order" in sql and "FOR UPDATE" in sql:
+        if "bookshop_order" in sql and "FOR UPDATE" in sql and get_ident() not in locks:
             all_three.wait()
-            locks.append(sql)
+            locks.append(get_ident())
         return execute(sql, *arguments)
 
     def race(function):
@@ -178,22 +217,35 @@ def test_only_its_owner_sees_an_order(shop):
     assert "login" in shop.browser.get(page)["Location"]
 
 
-def test_each_month_is_credited_once_although_its_invoice_has_two_event_ids(shop):
-    session = shop.start("club")
-    assert session["mode"] == "subscription"
-    for reason in ("subscription_create", "subscription_update", "subscription_cycle"):
-        shop.stripe.change(shop.stripe.pay_invoice(reason), "paid")
-    shop.stripe.complete(session)
+@pytest.mark.parametrize(
+    ("invoices", "paid_until"),
+    [
+        ({"create": [(0, JANUARY)]}, None),
+        ({"create": [(0, JANUARY)], "update": [(2000, FEBRUARY)]}, FEBRUARY),
+        ({"cycle": [(2000, FEBRUARY)], "create": [(2000, JANUARY)]}, FEBRUARY),
+        ({"create": [(2000, JANUARY)], "update": [(-1000, JANUARY), (1500, JANUARY)]}, JANUARY),
+        ({"cycle": [(100, JANUARY)] * 10 + [(2000, MARCH)]}, MARCH),
+    ],
+    ids=["trial", "trial ended early", "out of order", "other plan", "many lines"],
+)
+def test_a_subscription_lasts_as_long_as_it_is_paid_although_events_repeat(shop, invoices, paid_until):
+    shop.stripe.complete(shop.start("club"))
+    for reason, lines in invoices.items():
+        shop.stripe.change(shop.stripe.pay_invoice(f"subscription_{reason}", *lines), "paid")
     shop.deliver()
-    assert Credit.objects.count() == 2
+    assert Order.objects.get().paid_until == paid_until
     assert_order("paid", shipments=0)
+    assert reconcile(shop.stripe, *BY_SESSION) == reconcile(shop.stripe, "--step=charge") == 0
 
 
-def test_thin_events_and_events_of_other_sales_change_nothing(shop):
+def test_other_sales_are_logged_and_like_thin_events_change_nothing(shop, caplog):
     shop.start()
     shop.stripe.complete(shop.stripe.add("checkout.session", {}))
-    shop.stripe.pay_invoice("subscription_cycle")
+    shop.stripe.pay_invoice("subscription_cycle", (2000, JANUARY))
+    for name in ("pays", "renews", "of a session"):
+        shop.stripe.advance(shop.stripe.add("payment_intent", {"metadata": {name: "unknown"}}), "succeeded")
     shop.deliver()
+    assert caplog.text.count("belongs to no order") == 4
     shop.deliver([{"id": "evt_thin", "object": "v2.core.event", "type": "v1.invoice.paid", "livemode": False}])
     assert not Credit.objects.exists()
     assert_order("open", shipments=0)
@@ -228,11 +280,12 @@ def test_a_month_is_not_charged_again_after_its_key_is_gone(shop, worker, queue_
     assert shop.stripe.posts == ["payment_intent"]
 
 
-def test_a_declined_renewal_fails_its_task_and_credits_nothing(worker, queue_renewal):
+def test_a_declined_renewal_fails_its_task_and_credits_nothing(shop, worker, queue_renewal):
     queue_renewal("declined")
     with pytest.raises(Declined):
         worker.work()
     assert not Credit.objects.exists()
+    assert reconcile(shop.stripe, "--step=charge") == 0
 
 
 @pytest.mark.parametrize(
@@ -254,3 +307,20 @@ def test_a_purchase_is_charged_promptly_or_not_at_all(shop, fault, minutes, inte
     recover_operations(after=timedelta(minutes=minutes))
     assert [each["status"] for each in shop.stripe.all("payment_intent")] == intents
     assert_order(status, shipments=intents.count("succeeded"))
+    if intents:
+        assert reconcile(shop.stripe, "--step=authorize") == 0
+
+
+@pytest.mark.parametrize("faults", [[], [BUSY, BUSY], ["saved 500"]], ids=["at once", "in an outage", "by its event"])
+def test_a_capture_that_is_given_up_releases_the_hold_on_the_card(shop, faults):
+    order = Order.objects.create(owner=shop.user, product="book")
+    shop.stripe.faults = {"capture": [BUSY], "cancel": [*faults]}
+    with pytest.raises(NotExecuted):
+        run_operation(shop.checkout.charge_promptly, order=order.pk, customer="cus_1", card="card")
+    for _ in range(3):
+        let_time_pass("default", timedelta(hours=2))
+        list(sweep("default", limit=1))
+        shop.deliver()
+    assert [each["status"] for each in shop.stripe.all("payment_intent")] == ["canceled"]
+    assert_order("failed", shipments=0)
+    assert not claims_in_flight("default").exists()

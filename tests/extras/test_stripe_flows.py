@@ -8,18 +8,19 @@ from uuid import uuid4
 
 import httpx
 import pytest
-import stripe
 from django.contrib.auth.models import User
 from django.core import mail
 from django.test import override_settings
 from rest_framework.authtoken.models import Token
 
 from django_idempotency.recovery.sweeping import load_operations, sweep
+from django_idempotency.signatures import StripeSignature
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.testing.operations import let_time_pass
 from example_project.marketplace.models import Payment, Refund
 from tests.support.servers import served
 
+from .stripe_export import reconcile
 from .stripe_fixtures import shared_stand_in, stand_in
 from .stripe_stand_in import THIN_EVENT, error
 
@@ -85,8 +86,7 @@ class Shop:
     def deliver(self, events=None):
         for event in self.stand_in.take_events() if events is None else events:
             body = json.dumps(event)
-            signature = stripe.WebhookSignature.generate_signature_header(body, SECRET)
-            headers = {"Stripe-Signature": signature, "Content-Type": "application/json"}
+            headers = {**StripeSignature(SECRET).sign(body), "Content-Type": "application/json"}
             self.webhook_statuses.add(self.http.post("events/", content=body, headers=headers).status_code)
 
     def settle(self):
@@ -116,6 +116,8 @@ class Shop:
         mails = self.api.log() + "".join(each.subject for each in mail.outbox)
         assert (payment.status, mails.count(f"Receipt for {payment}")) == (("succeeded", 1) if paid else ("failed", 0))
         assert self.webhook_statuses <= {200}
+        if self.stand_in.all("payment_intent"):
+            assert reconcile(self.stand_in, "--step=charge") == 0
         assert not claims_in_flight("default").exists()
 
 
@@ -236,8 +238,16 @@ def test_a_refund_from_the_dashboard_is_booked_and_payments_of_other_shops_are_n
     assert (Payment.objects.count(), Refund.objects.get().amount, shop.webhook_statuses) == (1, 1000, {200})
 
 
-def test_a_purchase_that_needs_3d_secure_is_declined(shop):
-    assert shop.post("purchases/", token="3ds", seller="acct_open").status_code == 402
+def test_a_payment_whose_row_is_missing_is_logged(shop, stand_in):
+    intent = stand_in.add("payment_intent", {"amount": 70, "metadata": {"payment": "lost"}}, status="processing")
+    shop.deliver(shop.settle())
+    assert f"{intent['id']} has succeeded, but" in shop.api.log()
+
+
+@pytest.mark.parametrize("token", ["3ds", "sepa"])
+def test_a_purchase_that_cannot_be_paid_at_once_is_declined(shop, token):
+    assert shop.post("purchases/", token=token, seller="acct_open").status_code == 402
+    shop.deliver()
     shop.assert_books_agree()
 
 

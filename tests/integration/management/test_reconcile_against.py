@@ -239,13 +239,16 @@ def test_a_doubtful_failure_cannot_hide_a_double_charge(unaccounted, paid, heade
     assert left == {paid: "possible double charge, listed on lines 2, 3"}
 
 
-def test_a_failed_row_agrees_with_a_decline_but_not_with_a_success(control, unaccounted, paid):
+def test_a_failed_row_agrees_with_a_decline_and_is_only_printed_beside_a_success(control, unaccounted, reconcile, paid):
     CardPayer(card="declined").pay()
     control.plan(Fault.ERROR_AFTER_EFFECT)
     CardPayer().pay()
     declined, held = (each.key for each in control.requests()[-2:])
     failed = export(*[(key, "Failed") for key in (paid, declined, held, LOST)])
-    assert unaccounted([failed], BY_KEY, BY_NAME) == {paid: "failed, but sealed with 201", held: "in flight"}
+    assert unaccounted([failed], BY_KEY, BY_NAME) == {held: "in flight"}
+    status, lines = reconcile(export((paid, "Failed")), BY_KEY)
+    assert (status, lines[2:4]) == (0, ["Accepted at first, and not paid in the end: 1 payment.", f"  {paid}"])
+    assert unaccounted([export((declined, "Refunded"))], BY_KEY) == {}
     paid_later = export((declined, "Failed"), (declined, "Paid"))
     assert unaccounted([paid_later], BY_KEY) == {declined: "sealed with 402"}
 
