@@ -46,7 +46,8 @@ class Setting:
 
         :raises PolicyError: it is wrong.
         """
-        if self.importable and isinstance(value, str) and _is_dotted_path(path := value.strip()):
+        if self.importable and isinstance(value, str) and _is_dotted_path(value.strip()):
+            path = value.strip()
             return self._import(name, path) if may_import else _ImportedLater(lambda: self._import(name, path))
         convert = _CONVERTERS.get(self.kind or type(self.default))
         converted = convert(value) if convert else value
@@ -110,10 +111,11 @@ def _header_name(name: str, value: object) -> str:
 
 
 def _urls(name: str, value: object) -> tuple[str, ...]:
-    urls = (value,) if isinstance(value, str) or not isinstance(value, Iterable) else tuple(value)
-    if isinstance(value, str) or not all(isinstance(url, str) and url.startswith("/") for url in urls):
-        raise PolicyError(f"{name} must be a collection of URLs that begin with a slash, not {value!r}.")
-    return urls
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        urls = tuple(value)
+        if all(isinstance(url, str) and url.startswith("/") for url in urls):
+            return urls
+    raise PolicyError(f"{name} must be a collection of URLs that begin with a slash, not {value!r}.")
 
 
 def _encryption_keys(name: str, value: object) -> tuple[EncryptionKey, ...]:

@@ -34,7 +34,8 @@ def encrypt(data: bytes, *, bound_to: str) -> bytes:
         return data
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    salt, nonce = os.urandom(_SALT_SIZE), os.urandom(_NONCE_SIZE)
+    salt = os.urandom(_SALT_SIZE)
+    nonce = os.urandom(_NONCE_SIZE)
     head = _HEAD.pack(_MARK, keys[0].id, salt, nonce)
     return head + AESGCM(keys[0].derive_cipher_key(salt)).encrypt(nonce, data, head + bound_to.encode())
 

@@ -95,7 +95,8 @@ def once(
             arguments = by_name(bound)
             compared = as_compared(arguments)
             with outage_reported():
-                principal, own_key = read_tenant(arguments), read_key(arguments)
+                principal = read_tenant(arguments)
+                own_key = read_key(arguments)
             principal = str(principal) if isinstance(principal, UUID) else principal
             if names_nobody(principal):
                 raise AnonymousScope
@@ -262,7 +263,8 @@ def _register(name: str, function: Any) -> None:
 
 
 def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
-    connection, transactions = connections[database_for(policy, request.scope)], RequestTransactions(joins=True)
+    connection = connections[database_for(policy, request.scope)]
+    transactions = RequestTransactions(joins=True)
     nesting = db.read_nesting(connection)
     try:
         answer = _act_or_replay(claim_key(request, policy, transactions), policy, act)
@@ -273,7 +275,8 @@ def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[
         raise
     finally:
         # A time limit can come between any two statements. What the process writes next would never be committed.
-        if (claim := find_current_claim()) is not None and claim.transactions is transactions:
+        claim = find_current_claim()
+        if claim is not None and claim.transactions is transactions:
             claim.abandon()
         db.rewind(connection, nesting)
         drop_lost_connections()  # The function or its hooks may use another database than that of its key.

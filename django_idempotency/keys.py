@@ -60,7 +60,9 @@ def from_header(name: str) -> KeyFinder:
         if current().STRICT_KEYS and name == current().HEADER and not str(raw).lstrip().startswith('"'):
             raise MalformedKey("it is not in double quotes")
         # A middleware may have put a number there, and a test client puts anything.
-        return parse_key(str(raw) if isinstance(raw, str | int | UUID) and not isinstance(raw, bool) else "")
+        if isinstance(raw, bool) or not isinstance(raw, str | int | UUID):
+            return parse_key("")
+        return parse_key(str(raw))
 
     return KeyFinder(f"the {name} header", find)
 

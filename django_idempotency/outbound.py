@@ -68,9 +68,11 @@ def send_request(
 def _choose_sender(client: Any) -> Callable[[Any, str, str, dict[str, Any]], tuple[Any, bool]]:
     """Return a function that gives the response, and whether the client has retried the request by itself."""
     # The library of the client is already imported, and the other one may not be installed.
-    if (httpx := sys.modules.get("httpx")) and isinstance(client, httpx.Client):
+    httpx = sys.modules.get("httpx")
+    if httpx and isinstance(client, httpx.Client):
         return _send_with_httpx
-    if (requests := sys.modules.get("requests")) and isinstance(client, requests.Session):
+    requests = sys.modules.get("requests")
+    if requests and isinstance(client, requests.Session):
         return _send_with_requests
     raise TypeError(f"send_request needs an httpx.Client or a requests.Session, not {type(client).__name__}.")
 

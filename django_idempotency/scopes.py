@@ -74,7 +74,8 @@ def schema_of_tenant() -> str | None:
     """Return the schema that django-tenants or django-pgschemas has chosen on each connection, or None."""
     pgschemas = sys.modules.get("django_pgschemas.schema")
     chosen = [pgschemas.get_current_schema()] if pgschemas else connections_of_tenants()
-    return " ".join(filter(None, (getattr(each, "schema_name", None) for each in chosen))) or None
+    names = [getattr(each, "schema_name", None) for each in chosen]
+    return " ".join(name for name in names if name) or None
 
 
 def written_to(model: type[Model], **hints: Any) -> str | None:
@@ -88,7 +89,9 @@ def written_to(model: type[Model], **hints: Any) -> str | None:
 def by_user(request: Any) -> str | None:
     """Return the authenticated user, such as ``auth.user:5``, or None. The credential does not matter."""
     user = getattr(request, "user", None)
-    return name_user(user) if getattr(user, "is_authenticated", False) and not _is_guest(request) else None
+    if not getattr(user, "is_authenticated", False) or _is_guest(request):
+        return None
+    return name_user(user)
 
 
 def is_authenticated(request: Any) -> bool:
@@ -120,7 +123,9 @@ def _is_nobody(pk: Any) -> bool:
 def _read_id(user: Any, name: str) -> Any:
     value = getattr(user, name, None)
     # A dictionary with attributes, such as that of addict, returns an empty one for each name that it lacks.
-    return None if isinstance(value, Mapping) and not value else value
+    if isinstance(value, Mapping) and not value:
+        return None
+    return value
 
 
 def _is_guest(request: Any) -> bool:
@@ -146,7 +151,8 @@ def by_user_or_session(request: Any) -> str | None:
     """Return the authenticated user, or else a hash that stands for the session that the client has sent, or None."""
     if is_authenticated(request):
         return name_user(request.user)
-    if (session := getattr(request, "session", None)) is None:
+    session = getattr(request, "session", None)
+    if session is None:
         return None
     if not hasattr(session, GUEST_NAME):
         setattr(session, GUEST_NAME, name_guest(request))
@@ -174,7 +180,9 @@ def name_guest(request: Any) -> str | None:
         if guest_id is None:
             session[_GUEST_ID] = uuid4().hex
         return name_session(guest_id) if guest_id else None
-    return name_session(session.session_key) if session.session_key and not _has_new_session(request) else None
+    if session.session_key and not _has_new_session(request):
+        return name_session(session.session_key)
+    return None
 
 
 def _has_new_session(request: Any) -> bool:
@@ -198,7 +206,10 @@ def by_credential(request: Any) -> str | None:
     digest = _digest_credential(getattr(request, "auth", None))
     if digest is None or has_doubtful_user(request):
         return None
-    return f"{by_user(request) or ''}/{digest}" if digest else by_user(request)
+    user = by_user(request)
+    if not digest:
+        return user
+    return f"{user or ''}/{digest}"
 
 
 def has_doubtful_user(request: Any) -> bool:
@@ -219,7 +230,8 @@ def _digest_credential(credential: Any) -> str | None:
     elif _is_renewed(credential):
         return ""
     elif isinstance(credential, str | bytes | int | UUID) and not _is_nobody(credential):
-        kind, secret = "key", force_str(credential, "latin-1")
+        kind = "key"
+        secret = force_str(credential, "latin-1")
     else:
         return None
     # The primary key of a token may be the token itself.
@@ -314,12 +326,14 @@ def _is_access_token(row: Model) -> bool:
 
 def _is_new_each_time(row: Any) -> bool:
     """Return ``True`` if the row, and perhaps its primary key, was made for this request, ``False`` otherwise."""
-    return row._state.adding and any(  # noqa: SLF001
-        field.has_default()
-        or field.get_default() != field.get_default()  # Some fields make their default there.
-        or hasattr(getattr(row, field.attname), "resolve_expression")
-        for field in row._meta.pk_fields  # noqa: SLF001
-    )
+    if not row._state.adding:  # noqa: SLF001
+        return False
+    for field in row._meta.pk_fields:  # noqa: SLF001
+        if field.has_default() or field.get_default() != field.get_default():  # Some fields make their default there.
+            return True
+        if hasattr(getattr(row, field.attname), "resolve_expression"):
+            return True
+    return False
 
 
 def _identify(row: Model) -> tuple[str, str]:
@@ -338,4 +352,6 @@ def find_root(meta: Any) -> Any:
     """Return the options of the model whose table has the primary key. A proxy or a child model is the same user."""
     meta = meta.concrete_model._meta  # noqa: SLF001
     parent = meta.pk.remote_field
-    return find_root(parent.model._meta) if parent and parent.parent_link else meta  # noqa: SLF001
+    if parent and parent.parent_link:
+        return find_root(parent.model._meta)  # noqa: SLF001
+    return meta

@@ -53,7 +53,8 @@ class _Signature(ABC):
         self._validate()
 
     def __call__(self, request: Any) -> bool:
-        body, headers = force_bytes(request.body), request.headers
+        body = force_bytes(request.body)
+        headers = request.headers
         if any(self._is_signed_with(secret, body, headers) for secret in self._secrets):
             return True
         reasons = refusal_reasons.get()

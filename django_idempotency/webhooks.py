@@ -56,7 +56,9 @@ class WebhookScope:
         provider = self.read_provider(request)
         hook = self.hook(request) if self.hook else None
         # The provider comes last, where a name such as "shop:None" is noticed and refused.
-        return f"{hook}@{provider}" if provider and hook is not None else provider
+        if provider and hook is not None:
+            return f"{hook}@{provider}"
+        return provider
 
     def read_provider(self, request: Any) -> str | None:
         return self.provider(request) if callable(self.provider) else self.provider
@@ -64,4 +66,6 @@ class WebhookScope:
 
 def _release_failure(status: int, exception: BaseException | None) -> Decision | None:
     # A provider cannot choose a new key, so a recorded refusal would lose the event.
-    return None if status < 300 and exception is None else Decision.RELEASE
+    if status < 300 and exception is None:
+        return None
+    return Decision.RELEASE

@@ -290,7 +290,8 @@ class TransactionalClaim(Claim):
             or is_armed("after_seal")
         ):
             return False
-        retention, lease = self.policy.retention.total_seconds(), self.row.lease
+        retention = self.policy.retention.total_seconds()
+        lease = self.row.lease
         if not self.store.seal_and_commit(
             self.row.id, self.row.owner_token, response, retention=retention, lease=lease
         ):
@@ -307,8 +308,10 @@ class TransactionalClaim(Claim):
         self.block.release_savepoints()
         # An execute_wrapper of the project may have broken this transaction, or another one.
         require_commit(self.block.connection, is_next=False)
-        if result.exception is None and (broken := self.transactions.find_broken()):
-            require_commit(connections[min(broken)])
+        if result.exception is None:
+            broken = self.transactions.find_broken()
+            if broken:
+                require_commit(connections[min(broken)])
         self.transactions.commit(last=self.store.alias)
         return True
 
@@ -345,7 +348,8 @@ class TransactionalClaim(Claim):
 class AtomicClaim(TransactionalClaim):
     def try_claim(self) -> ClaimAnswer:
         self.block = self.transactions.open_block(self.connection)
-        first, savepoint = self.transactions.prepare_claim(self.block), savepoint_on(self.connection)
+        first = self.transactions.prepare_claim(self.block)
+        savepoint = savepoint_on(self.connection)
         if self.block.outermost:
             silence = self.row.silence
             self.silence_limit = (

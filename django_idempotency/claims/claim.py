@@ -240,7 +240,10 @@ class Claim:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
 
         def is_open() -> bool:
-            if blocks := [phase_block] if phase_block else [*self.transactions.blocks.values()]:
+            if phase_block:
+                return phase_block.has_inner()
+            blocks = self.transactions.blocks.values()
+            if blocks:
                 return any(block.has_inner() for block in blocks)
             return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
@@ -332,8 +335,11 @@ class Claim:
     def refuse_if_transient(self, error: BaseException) -> None:
         """:raises TransactionConflict: the view raised a temporary database error, so a retry can succeed."""
         self.refuse_if_race_lost(error)
-        first, is_raw_driver_error = find_first_failure(error), self.is_raw_driver_error(error)
-        if (is_raw_driver_error or isinstance(error, DatabaseFailure)) and (why := transient_cause(first)):
+        first = find_first_failure(error)
+        is_raw_driver_error = self.is_raw_driver_error(error)
+        is_database_error = is_raw_driver_error or isinstance(error, DatabaseFailure)
+        why = transient_cause(first) if is_database_error else None
+        if why:
             if may_be_idle_timeout(first):
                 self._refuse_if_idle_too_long(error)
             # The exception becomes a 503, so log it for error trackers. Its traceback shows the query, which may time

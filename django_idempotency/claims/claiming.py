@@ -101,7 +101,8 @@ def claim_key(
     :param wait: in LEASED and PHASED mode, the seconds to wait for a running request with the same key.
     :raises IdempotencyError: the request is refused. Nothing has run, and every transaction is rolled back.
     """
-    alias, row = database_for(policy, request.scope), _build_row(request, policy)
+    alias = database_for(policy, request.scope)
+    row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
     try:
@@ -265,7 +266,12 @@ def database_for(policy: ResolvedPolicy, scope: str) -> str:
     """
     using = policy.using
     try:  # The project may look up the database of a tenant.
-        alias = using(scope) if callable(using) else using or router.db_for_write(IdempotencyKey)
+        if callable(using):
+            alias = using(scope)
+        elif using:
+            alias = using
+        else:
+            alias = router.db_for_write(IdempotencyKey)
     except DatabaseFailure as error:
         refuse_outage(error)
         raise
@@ -314,10 +320,12 @@ def report_outage(error: DatabaseFailure) -> StoreUnavailable:
 
 
 def _log_outage(alias: str, error: Exception) -> None:
-    cause, advice = error_class(error), f"Run manage.py check --database {alias} for details."
+    cause = error_class(error)
+    advice = f"Run manage.py check --database {alias} for details."
     if is_missing(error):
         # Only the first line, which names what is missing. The next ones quote the statement.
-        cause, advice = f"{cause}: {error}".splitlines()[0], explain_schema(connections[alias])
+        cause = f"{cause}: {error}".splitlines()[0]
+        advice = explain_schema(connections[alias])
     # Log the message only for connection and lock errors, where it gives the reason. Other messages may quote a row.
     elif is_connection_failure(error) or (cause.startswith("OperationalError") and is_temporary(error)):
         cause = f"{cause}: {error}"
@@ -421,5 +429,6 @@ def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> No
         wait = max(wait, wait_before_retry(definition, call, now=store.now())) if is_known else inf
     if wait == inf:
         raise Held
-    if (left := wait + (record.lease_left or 0.0)) > 0:
+    left = wait + (record.lease_left or 0.0)
+    if left > 0:
         raise Held(min(left, policy.longest_pause))

@@ -101,8 +101,10 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
 
     def try_claim(self) -> ClaimAnswer:
         self._end_transactions()
-        if self.store.can_claim_and_begin() and (answer := self._claim_and_begin()):
-            return answer
+        if self.store.can_claim_and_begin():
+            answer = self._claim_and_begin()
+            if answer:
+                return answer
         return self.store.claim_committed(self.row)
 
     def _claim_and_begin(self) -> ClaimAnswer | None:

@@ -28,7 +28,8 @@ def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | 
     :param awaited: the alias whose ``on_commit`` hook is making this call. It is not waited for again, or a test that
         runs hooks without a COMMIT would loop forever.
     """
-    if (alias := find_last_commit()) and alias != awaited:
+    alias = find_last_commit()
+    if alias and alias != awaited:
         transaction.on_commit(partial(report_after_commits, outcome, endpoint, alias), using=alias, robust=True)
     else:
         report(outcome, endpoint)

@@ -30,7 +30,10 @@ def unpack_by_operation(stored: RecordedResponse, policy: ResolvedPolicy) -> Rec
         return stored
     if name not in registry:
         autodiscover_modules("operations")
-    if name not in registry or (codec := registry[name].policy.body_codec) is None:
+    if name not in registry:
+        return stored
+    codec = registry[name].policy.body_codec
+    if codec is None:
         return stored
     unpacked = replace(policy, body_codec=codec).unpack(stored)
     return replace(unpacked, headers=tuple(pair for pair in unpacked.headers if pair != PACKED))

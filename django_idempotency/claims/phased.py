@@ -363,7 +363,10 @@ class PhasedClaim(CommittedClaim):
 
         Call this outside a transaction.
         """
-        if self.ended is not RequestOutcome.FENCED or self.progress is None or not (record := self.look_up(error)):
+        if self.ended is not RequestOutcome.FENCED or self.progress is None:
+            return
+        record = self.look_up(error)
+        if record is None:
             return
         progress = self.progress.with_phases_lost(after=len(record.progress.steps) if record.progress else 0)
         if progress.lost_phases:
@@ -450,10 +453,13 @@ class PhasedClaim(CommittedClaim):
         is_expected = isinstance(error, NotKnownYet) or (isinstance(error, IdempotencyError) and error.retry_after)
         # A retry may continue at once, unless another system may still be working on a call.
         end_lease = not needs_review and record.progress is not None and record.progress.open_call is None
-        self.hold(
-            reason, sweep_after=None if needs_review else 0.0, end_lease=end_lease, cause=None if is_expected else error
-        )
-        return (0.0 if end_lease else record.lease_left or 0.0) + self._time_for_sweeper(record)
+        sweep_after = None if needs_review else 0.0
+        cause = None if is_expected else error
+        self.hold(reason, sweep_after=sweep_after, end_lease=end_lease, cause=cause)
+        wait = self._time_for_sweeper(record)
+        if not end_lease:
+            wait += record.lease_left or 0.0
+        return wait
 
     def explain(self, error: BaseException) -> Reason:
         """Return the reason to hold this key with."""

@@ -45,7 +45,9 @@ def idempotent(target: Any = None, /, **fields: Any) -> Any:
         # method_decorator passes a dummy function when the class is defined, and a new partial on each call.
         inner = unwrap(target, stop=lambda layer: isinstance(layer, partial))
         is_method = isinstance(inner, partial) or is_dummy(inner)
-        return _mark(target, _METHOD_DECORATOR_MARK if is_method and not fields else Mark(build_policy(None, fields)))
+        if is_method and not fields:
+            return _mark(target, _METHOD_DECORATOR_MARK)
+        return _mark(target, Mark(build_policy(None, fields)))
     mark = Mark(build_policy(target, fields))
     return lambda handler: _mark(handler, mark)
 

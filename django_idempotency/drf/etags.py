@@ -31,7 +31,11 @@ def read_versions(request: Request, header: str) -> set[str] | None:
     """Return the versions that a header names, ``{"*"}`` for any version, or None if the header is missing."""
     if (value := request.headers.get(header)) is None:
         return None
-    return {match["version"] if (match := _TAG.fullmatch(tag)) else tag for tag in parse_etags(value)}
+    versions = set()
+    for tag in parse_etags(value):
+        match = _TAG.fullmatch(tag)
+        versions.add(match["version"] if match else tag)
+    return versions
 
 
 def name_model(version_field: Field[Any, Any]) -> str:

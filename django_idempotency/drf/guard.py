@@ -153,12 +153,12 @@ class Guard(FrameworkAdapter):
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         view = self._view
-        if (
-            principal
-            and policy.scope is None
-            and getattr(view.get_idempotency_scope, "__func__", None) is Hooks.get_idempotency_scope
+        has_default_hooks = (
+            getattr(view.get_idempotency_scope, "__func__", None) is Hooks.get_idempotency_scope
             and getattr(view.get_idempotency_fingerprint, "__func__", None) is Hooks.get_idempotency_fingerprint
-        ):  # The principal already identifies the user, so skip a second look-up.
+        )
+        if principal and policy.scope is None and has_default_hooks:
+            # The principal already identifies the user, so skip a second look-up.
             content = read_view_content(view, self.view_request, policy, principal)
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
@@ -210,9 +210,9 @@ class Guard(FrameworkAdapter):
             # self.post may be a blog post, or a property that needs the authenticated user. Do not evaluate that.
             declared = getattr(type(view), method, None)
             is_property = declared is not None and isinstance(declared, _PROPERTIES)
-            handler = (
-                None if is_property and method != str(self.request.method).lower() else getattr(view, method, None)
-            )
+            if is_property and method != str(self.request.method).lower():
+                continue
+            handler = getattr(view, method, None)
             if callable(handler) and not isinstance(handler, _GuardedHandler):
                 setattr(view, method, _GuardedHandler(self._handle, method, handler))
                 self._patched.add(method)
@@ -279,7 +279,8 @@ class Guard(FrameworkAdapter):
         """Return the endpoint if the request needs its key claimed, and reached no handler that would have done so."""
         if self._calls or not has_key(self.request, elsewhere=self._key_elsewhere):
             return None
-        view, method = self._view, (self.request.method or "").lower()
+        view = self._view
+        method = (self.request.method or "").lower()
         named = self._requested_method(method)
         try:
             plan = find_plan(view, method, getattr(view, method, None), view.request, named)
@@ -290,9 +291,12 @@ class Guard(FrameworkAdapter):
 
     def _requested_method(self, chosen: str | None) -> str:
         """Return the method that the client has asked for. The view may choose another for a retry, as upserts do."""
-        sent, chosen = self._sent_method, (chosen or "").lower()
+        sent = self._sent_method
+        chosen = (chosen or "").lower()
         is_asked_for = chosen == sent or chosen in map(str.lower, read_method_overrides(self.request))
-        return chosen if is_asked_for or sent not in _UNSAFE else sent
+        if is_asked_for or sent not in _UNSAFE:
+            return chosen
+        return sent
 
     def _finish(self, response: HttpResponseBase) -> HttpResponseBase:
         if self._replacement is not None:
@@ -326,7 +330,8 @@ class Guard(FrameworkAdapter):
         if response.status_code >= 400 or self.scope_and_key is None:
             return
         scope, key = self.scope_and_key
-        answered, answer = vars(self._view).setdefault("_idempotency_answered", set()), (self.request, scope, key)
+        answered = vars(self._view).setdefault("_idempotency_answered", set())
+        answer = (self.request, scope, key)
         # Only for the key in the header: items that have keys of their own may be duplicates indeed.
         if answer in answered and self._replacement is not None and _is_in_header(key, self.request):
             raise ImproperlyConfigured(
@@ -410,6 +415,7 @@ def _name_handler(handler: Any, view: Hooks) -> str:
     while type(handler) is partial:
         handler = handler.func
     name = getattr(handler, "__name__", "")
-    owner = getattr(handler, "__self__", view if name else handler)  # A callable object has no name.
+    default_owner = view if name else handler  # A callable object has no name.
+    owner = getattr(handler, "__self__", default_owner)
     cls = owner if isinstance(owner, type) else type(owner)
     return f"{name} {dotted_path(handler)} {dotted_path(cls)}"

@@ -102,14 +102,16 @@ def read_view_content(
 def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]:
     """Return the names of the URL's argument and query parameter. Each is None unless it has chosen the renderer."""
     argument, parameter = api_settings.FORMAT_SUFFIX_KWARG, api_settings.URL_FORMAT_OVERRIDE
-    suffix, asked = view.kwargs.get(argument), request.query_params.get(parameter)
+    suffix = view.kwargs.get(argument)
+    asked = request.query_params.get(parameter)
     if not (suffix or asked):
         return None, None
     is_usual = (
         not overrides(type(view), "perform_content_negotiation")
         and type(view.get_content_negotiator()).select_renderer is DefaultContentNegotiation.select_renderer
     )
-    chosen = getattr(getattr(request, "accepted_renderer", None), "format", None) if is_usual else None
+    renderer = getattr(request, "accepted_renderer", None) if is_usual else None
+    chosen = getattr(renderer, "format", None)
     if suffix:
         return argument if suffix == chosen else None, None
     return None, parameter if asked == chosen else None

@@ -47,7 +47,8 @@ class IdempotencyMixin(Hooks):
         view = super().as_view(*args, **initkwargs)
         if IdempotencyMixin.dispatch in layers_of(cls.dispatch):
             # Django copies decorators' attributes from dispatch to the view. Ours must not hide those of a base class.
-            vars(view).update({**vars(super().dispatch), **vars(view)})
+            for name, value in vars(super().dispatch).items():
+                vars(view).setdefault(name, value)
         _validate_handlers(cls, getattr(view, "actions", None))
         show_contract(cls)
         return view
@@ -96,8 +97,11 @@ def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
     if overrides(cls, "get_idempotency_key"):
         return True
     names = actions_of(view).values() or [method.lower() for method in UNSAFE_METHODS]
-    policies = [view.idempotency_policy, *(mark.policy for name in names for mark in find_marks(cls, name))]
-    return any(policy is not None and (policy.key is not None or policy.verify is not None) for policy in policies)
+    policies = [view.idempotency_policy]
+    for name in names:
+        policies += [mark.policy for mark in find_marks(cls, name)]
+    declared = [policy for policy in policies if policy is not None]
+    return any(policy.key is not None or policy.verify is not None for policy in declared)
 
 
 def _verifies(view: IdempotencyMixin) -> bool:
@@ -128,7 +132,8 @@ def _validate_nothing_hidden(cls: type) -> None:
     if overrides(cls, "idempotency_policy"):  # An override of a method would reach the default by super().
         hooks.remove("idempotency_policy")
     for base in cls.__mro__[cls.__mro__.index(Hooks) + 1 :]:
-        if hidden := [name for name in hooks if name in vars(base)]:
+        hidden = [name for name in hooks if name in vars(base)]
+        if hidden:
             raise TypeError(
                 f"{cls.__name__}: IdempotencyMixin comes before {base.__name__}, and hides its {hidden[0]}. "
                 f"Let {base.__name__} inherit from the mixin instead."
@@ -141,7 +146,7 @@ def _validate_marks(cls: type) -> None:
         if not callable(attribute) or mark_of(attribute) is None:  # Another attribute may be lazy, and run a query.
             continue
         mapping = getattr(attribute, "mapping", None)
-        methods = {method.upper() for method in mapping} if mapping else {name.upper()}
+        methods = {method.upper() for method in mapping or [name]}
         if methods <= SAFE_METHODS or name in ("dispatch", "initial", "as_view"):
             raise TypeError(
                 f"@idempotent on {cls.__name__}.{name}: a key has no effect there. "

@@ -79,16 +79,20 @@ def find_marks(cls: type, name: str) -> tuple[Mark, ...]:
 
 def actions_of(view: object) -> dict[str, str]:
     """Return the name of the action for each method. Only viewsets have actions."""
-    return (getattr(view, "action_map", None) or {}) if isinstance(view, ViewSetMixin) else {}
+    if not isinstance(view, ViewSetMixin):
+        return {}
+    return getattr(view, "action_map", None) or {}
 
 
 def find_plan(
     view: Hooks, method: str, handler: Callable[..., Any] | None, request: Request, sent_as: str | None = None
 ) -> Plan | None:
     """Return the plan for this request, or None if it is not protected. Store the applied marks on the request."""
-    actions, sent_as = actions_of(view), sent_as or method
+    actions = actions_of(view)
+    sent_as = sent_as or method
     cls: type = type(view)
-    mark, marks = mark_of(handler), find_marks(cls, actions.get(method, method))
+    mark = mark_of(handler)
+    marks = find_marks(cls, actions.get(method, method))
     if mark is not None and mark not in marks:
         marks = (mark, *marks)
     if marks:

@@ -157,7 +157,8 @@ class PreconditionMixin(_Base):
         return conditional
 
     def _change(self, handle: Callable[[], Response]) -> Response:
-        wanted, unwanted = read_versions(self.request, "If-Match"), read_versions(self.request, "If-None-Match")
+        wanted = read_versions(self.request, "If-Match")
+        unwanted = read_versions(self.request, "If-None-Match")
         if self.create_by_put and self.request.method == "PUT" and unwanted == {"*"} and wanted is None:
             return self._create()
         get_queryset = self.get_queryset
@@ -272,7 +273,8 @@ class PreconditionMixin(_Base):
 
     def _create(self) -> Response:
         self._check_may_add()
-        fields, alias = find_id_fields(self.get_queryset().model, self.lookup_field), write_alias(self)
+        fields = find_id_fields(self.get_queryset().model, self.lookup_field)
+        alias = write_alias(self)
         field = fields[-1]
         chosen = self._read_chosen_id(field)
         # This includes objects that the caller cannot see, and those of a parent model and its other children.

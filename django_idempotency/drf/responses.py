@@ -34,8 +34,10 @@ def make_placeholder(replacement: HttpResponse) -> Response:
     Overrides of ``finalize_response`` may not expect a plain ``HttpResponse``.
     """
     # With its own Content-Type, which it would lose if a middleware rendered it again.
-    status, content_type = replacement.status_code, replacement.get("Content-Type")
-    headers, is_error = dict(replacement.items()), status >= 400 or getattr(replacement, "exception", False)
+    status = replacement.status_code
+    content_type = replacement.get("Content-Type")
+    headers = dict(replacement.items())
+    is_error = status >= 400 or getattr(replacement, "exception", False)
     placeholder = _Placeholder({}, status=status, headers=headers, exception=is_error, content_type=content_type)
     with suppress(ValueError, RecursionError):
         set_data(placeholder, replacement)

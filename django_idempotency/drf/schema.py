@@ -105,9 +105,15 @@ class _ContractSchema(_Base):
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
-        if operation is not None and (describe := getattr(self.view, "describe_preconditions", None)):
+        if operation is None:
+            return None
+        describe = getattr(self.view, "describe_preconditions", None)
+        if describe:
             operation = describe(operation, method)
-        if operation is not None and not current().OBSERVE_ONLY and (policy := self._find_policy(method)) is not None:
+        if current().OBSERVE_ONLY:
+            return operation
+        policy = self._find_policy(method)
+        if policy is not None:
             return with_contract(operation, policy, _register_problem(registry))
         return operation
 
@@ -127,7 +133,9 @@ class _ContractSchema(_Base):
                 "attribute swagger_fake_view."
             )
             return None
-        return plan.policy if plan and not plan.refuses_method else None
+        if plan and not plan.refuses_method:
+            return plan.policy
+        return None
 
 
 def _register_problem(registry: Any) -> dict[str, Any]:

@@ -57,7 +57,8 @@ class LockedVersion:
 
     def update_instance(self, instance: Model) -> Model:
         """Give an instance the current version. Reload it only if it is stale, since saving it would undo a change."""
-        if self.is_same_row(instance) and isinstance(loaded := self._field.value_from_object(instance), int):
+        loaded = self._field.value_from_object(instance) if self.is_same_row(instance) else None
+        if isinstance(loaded, int):
             if loaded < self.original:
                 instance.refresh_from_db(using=self._alias)
             elif loaded == self.original:

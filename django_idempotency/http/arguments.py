@@ -38,7 +38,8 @@ def as_text(value: Any) -> str:
 
     :raises ImproperlyConfigured: it has no such text, so a retry to another worker would look like another request.
     """
-    text, cls = str(value), value.__class__  # Not type(), which shows the proxy of a lazy object.
+    text = str(value)
+    cls = value.__class__  # Not type(), which shows the proxy of a lazy object.
     if cls.__str__ is not object.__str__ or not _MEMORY_ADDRESS.search(text):
         return text
     if is_dataclass(value):  # What looks like a memory address may be a string that the client sent.
@@ -121,7 +122,8 @@ _MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+\b")  # in the text of an objec
 
 def _importable_name(value: Any) -> str | None:
     """Return the dotted path of a function, or None for a lambda or a nested function: two can have the same."""
-    module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", None)
+    module = getattr(value, "__module__", None)
+    name = getattr(value, "__qualname__", None)
     if not isinstance(module, str) or not isinstance(name, str):
         return None
     found: Any = sys.modules.get(module)

@@ -34,8 +34,9 @@ def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
     if request.method in SAFE_METHODS:
         return False
     resolved = current().resolve(policy)
-    return (request.method or "").upper() in resolved.methods and (
-        has_key(request, elsewhere=resolved.key is not None)
-        or (resolved.required and not current().OBSERVE_ONLY)
-        or resolved.mode is IdempotencyMode.PHASED
-    )
+    if (request.method or "").upper() not in resolved.methods:
+        return False
+    if has_key(request, elsewhere=resolved.key is not None):
+        return True
+    needs_key = resolved.required and not current().OBSERVE_ONLY
+    return needs_key or resolved.mode is IdempotencyMode.PHASED

@@ -33,7 +33,10 @@ def transactions_of(
     match = getattr(request, "resolver_match", None)
     callback = getattr(match, "func", None)
     open_blocks = {alias: find_blocks(connections[alias]) for alias in aliases if not has_opted_out(callback, alias)}
-    found = {alias: blocks[0] if len(blocks) == 1 else None for alias, blocks in open_blocks.items() if blocks}
+    found = {}
+    for alias, blocks in open_blocks.items():
+        if blocks:
+            found[alias] = blocks[0] if len(blocks) == 1 else None
     # A batch view may build a request for each of its items. Only the first request can own the block.
     is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
     may_be_ours = found and is_own and find_current_claim() is None and callback

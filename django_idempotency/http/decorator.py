@@ -89,7 +89,8 @@ def _ensure_own_dispatch(cls: Any) -> None:
 def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> Any:
     """:param named: the function or class that the endpoint is named after."""
     # method_decorator wraps a method again on each call, so the URL's view is compared with the unwrapped one.
-    name, is_target = dotted_path(named), partial(leads_to, view=unwrap(named))
+    name = dotted_path(named)
+    is_target = partial(leads_to, view=unwrap(named))
 
     def guarded(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         adapter = _DjangoAdapter(request, args, kwargs, transactions_of(request, is_target))
@@ -101,7 +102,8 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
 class _DjangoAdapter(FrameworkAdapter):
     def call(self, view: Callable[..., Any], name: str, policy: IdempotencyPolicy) -> HttpResponseBase:
         plan = plan_for(policy, name, self.request.method or "")
-        if plan and (replayed := self.enter(plan)) is not None:
+        replayed = self.enter(plan) if plan else None
+        if replayed is not None:
             return replayed
         try:
             response = view(self.request, *self.args, **self.kwargs)

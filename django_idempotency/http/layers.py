@@ -69,7 +69,8 @@ def _attributes(layer: Any) -> Mapping[str, Any]:
 
 def dotted_path(view: Any) -> str:
     """Return a name such as ``shop.views.pay`` for a function, a class or another object."""
-    module, name = getattr(view, "__module__", ""), getattr(view, "__qualname__", type(view).__qualname__)
+    module = getattr(view, "__module__", "")
+    name = getattr(view, "__qualname__", type(view).__qualname__)
     if isinstance(view, type) and name.rpartition(".")[2] != view.__name__:
         name = view.__name__  # A factory such as @api_view has renamed it. All its classes have one qualified name.
     return f"{module}.{name}"
@@ -89,7 +90,10 @@ def _references_of(layer: Any) -> list[Any]:
         return []
     call = getattr_static(type(layer), "__call__", None)
     is_decorated = own_attribute(call, "__wrapped__") is not None
-    return [*_attributes(layer).values(), *([call] if is_decorated else ())]
+    values = list(_attributes(layer).values())
+    if is_decorated:
+        values.append(call)
+    return values
 
 
 def _choices_of(layer: Any) -> list[Any]:
@@ -105,7 +109,8 @@ def _choices_of(layer: Any) -> list[Any]:
     for views in [value for value in held if issubclass(type(value), dict)]:
         # A list first, because other requests may change the dictionary, such as the counters of a throttle.
         held += [view for name, view in [*dict.items(views)] if name not in _SAFE_NAMES]
-    return [each for each in held if callable(each) and (not isinstance(each, type) or issubclass(each, View))]
+    callables = filter(callable, held)
+    return [each for each in callables if not isinstance(each, type) or issubclass(each, View)]
 
 
 def _read_closure(function: FunctionType) -> Iterator[Any]:

@@ -228,8 +228,10 @@ class FrameworkAdapter(Reader):
         """
         claim, self.claim, self._lifecycle = self.claim, None, None
         is_refused_by_view = claim is not None and isinstance(error, _DJANGO_CLIENT_ERRORS)
-        if claim is None and (unfinished := find_current_claim()) and unfinished.transactions is self.transactions:
-            claim = unfinished  # A worker timeout struck just before finish(), so roll back here.
+        if claim is None:
+            unfinished = find_current_claim()
+            if unfinished and unfinished.transactions is self.transactions:
+                claim = unfinished  # A worker timeout struck just before finish(), so roll back here.
         try:
             if claim is not None:
                 claim.abandon(error)
@@ -257,15 +259,13 @@ class FrameworkAdapter(Reader):
 
         :raises StoreUnavailable: the database is down.
         """
-        if (
-            isinstance(error, DatabaseFailure)
-            and is_connection_failure(error)
-            and (endpoint := self.find_unclaimed_endpoint())
-        ):
-            report(RequestOutcome.UNAVAILABLE, endpoint)
-            self.is_protecting = True
-            _hide_post_parameters(self.request)
-            raise report_outage(error) from error
+        if isinstance(error, DatabaseFailure) and is_connection_failure(error):
+            endpoint = self.find_unclaimed_endpoint()
+            if endpoint:
+                report(RequestOutcome.UNAVAILABLE, endpoint)
+                self.is_protecting = True
+                _hide_post_parameters(self.request)
+                raise report_outage(error) from error
         # The authentication may call a function under once.
         if fails_whole_request(error) and self.find_unclaimed_endpoint():
             self.is_protecting = True

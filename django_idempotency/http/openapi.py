@@ -87,7 +87,8 @@ def with_preconditions(
     operation: dict[str, Any], method: str, *, required: bool, creates: bool, is_action: bool = False
 ) -> dict[str, Any]:
     """Return an operation with ``ETag`` and, if it changes its object, with the preconditions and their refusals."""
-    operation, creates = _copy(operation), creates and method == "PUT"
+    operation = _copy(operation)
+    creates = creates and method == "PUT"
     responses = operation.setdefault("responses", {})
     if is_action or method in ("PUT", "PATCH", "DELETE"):
         _add_header(operation, "If-Match", "The ETag of the version to change.", required=required and not creates)
@@ -105,7 +106,8 @@ def with_preconditions(
 
 
 def _add_header(operation: dict[str, Any], name: str, description: str, *, required: bool) -> None:
-    parameters, schema = operation.setdefault("parameters", []), {"type": "string"}
+    parameters = operation.setdefault("parameters", [])
+    schema = {"type": "string"}
     if all(each.get("name", "").lower() != name.lower() for each in parameters):
         parameters.append(
             {"in": "header", "name": name, "required": required, "description": description, "schema": schema}
@@ -116,7 +118,9 @@ def _copy(part: Any) -> Any:
     """Copy each dictionary and list. ``deepcopy`` fails on other values of a schema, such as ``dict.keys()``."""
     if isinstance(part, Mapping):
         return {name: _copy(value) for name, value in part.items()}
-    return [_copy(each) for each in part] if isinstance(part, list) else part
+    if isinstance(part, list):
+        return [_copy(each) for each in part]
+    return part
 
 
 def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
@@ -126,9 +130,10 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
         "Send a new key with each new intent, such as a UUID, and the same key with each retry.",
         f"A key belongs to {caller} and this endpoint.",
         f"The response is kept for {_spell(policy.retention)}, and each retry gets it.",
-        *(["A retry may show the object as it is by then, or get 410 if it is gone."] if policy.compact else []),
-        f"A retry must repeat {_describe_content(policy)}.",
     ]
+    if policy.compact:
+        sentences.append("A retry may show the object as it is by then, or get 410 if it is gone.")
+    sentences.append(f"A retry must repeat {_describe_content(policy)}.")
     schema = {"type": "string", "minLength": 1, "maxLength": MAX_KEY_LENGTH, "pattern": _KEY_PATTERN}
     if policy.require_uuid:
         schema = {"type": "string", "format": "uuid"}

@@ -46,7 +46,8 @@ def plan_for(
     :param sent_as: the method that the client sent, if the view has changed it. It is part of the endpoint's name.
     """
     # A method override middleware may have set the method in lowercase.
-    settings, method = current(), method.upper()
+    settings = current()
+    method = method.upper()
     case = settings, view, method, action, sent_as
     plan: Plan | None = policy.derived.get(case)
     if plan is not None:
@@ -62,6 +63,8 @@ def plan_for(
             replay=replay,
             double_click_wait=choose_double_click_wait(policy, resolved),
         )
-    elif resolved.verify is not None and (usual := plan_for(policy, view, min(resolved.methods), action)):
-        plan = replace(usual, refuses_method=True)  # Not cached, because a client can invent any number of methods.
+    elif resolved.verify is not None:
+        usual = plan_for(policy, view, min(resolved.methods), action)
+        if usual:  # Not cached, because a client can invent any number of methods.
+            plan = replace(usual, refuses_method=True)
     return plan

@@ -89,7 +89,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
     if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
         return found
     # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.
-    nobody, content = build_scope(WITHOUT_KEY, plan.endpoint), Content("", "", EmptyBody())
+    nobody = build_scope(WITHOUT_KEY, plan.endpoint)
+    content = Content("", "", EmptyBody())
     return KeyedRequest(nobody, str(uuid4()), content, counted_as=found)
 
 
@@ -112,7 +113,8 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
             return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(view_request) is None:
             raise AnonymousScope
-        scope, content = build_scope(principal, plan.endpoint), reader.read_content(policy, principal)
+        scope = build_scope(principal, plan.endpoint)
+        content = reader.read_content(policy, principal)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
         keyed = KeyedRequest(scope, key, content, age, origin=view_request, equivalents=content.as_unparsed)

@@ -86,8 +86,10 @@ def render_and_classify(
 
     # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
     # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
-    status = 400 if have_errors and all(have_errors) else status
-    judged_as = 400 if exception is None and any(have_errors) else judged_as
+    if have_errors and all(have_errors):
+        status = 400
+    if exception is None and any(have_errors):
+        judged_as = 400
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
 
 
@@ -124,7 +126,9 @@ def _effective_status(response: HttpResponseBase, exception: BaseException | Non
         return None
     known = next((status for cls, status in _EXCEPTION_STATUSES.items() if isinstance(exception, cls)), None)
     # Some projects send every error with status 200, and a code in the body.
-    return 500 if known is None and response.status_code < 400 else known
+    if known is None and response.status_code < 400:
+        return 500
+    return known
 
 
 def _is_validation_error(exception: BaseException | None) -> bool:

@@ -123,11 +123,11 @@ def read_content(
     body = read_body(request, needs_fields=policy.fingerprint.names_fields)
     # The user comes later: the query takes a connection, which a slow upload must not hold.
     # A lazy authentication may parse the body only now.
-    principal = user if isinstance(user, str) else call_and_rewind(request, view_request, user) or ""
+    principal = user if isinstance(user, str) else call_and_rewind(request, view_request, user)
     return Content(
         method=method,
         body=body,
-        principal=principal,
+        principal=principal or "",
         url_kwargs=_read_url(args, kwargs, skip_arguments, _read_path(request, suffix, version)),
         query=remove_parameters(_read_query(request), skip_parameters) if request.META.get("QUERY_STRING") else "",
         headers=tuple((name, _read_header(request, name)) for name in policy.fingerprint.headers),
@@ -146,7 +146,8 @@ def _read_header(request: HttpRequest, name: str) -> str:
         # Behind a proxy, all requests may have the same Host. get_host() knows where the proxy puts the client's.
         return request.get_host()
     # request.headers do not change when a middleware changes META, and the view may read either.
-    first, now = request.headers.get(name, ""), HttpHeaders(request.META).get(name, "")
+    first = request.headers.get(name, "")
+    now = HttpHeaders(request.META).get(name, "")
     return str(first) if first == now else as_text([first, now])
 
 
@@ -205,5 +206,7 @@ def _read_path(request: HttpRequest, suffix: str | None, version: object) -> str
     if version:
         path = path.replace(str(version), _SKIPPED, 1)  # A converter may have made a number of it.
     # A host may have URL patterns of its own, to which the same path means something else.
-    own = "" if urlconf == settings.ROOT_URLCONF else getattr(urlconf, "__name__", None) or as_text(urlconf)
+    own = ""
+    if urlconf != settings.ROOT_URLCONF:
+        own = getattr(urlconf, "__name__", None) or as_text(urlconf)
     return f"{own}{request.META.get('SCRIPT_NAME', '')}{path}"

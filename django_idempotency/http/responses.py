@@ -188,7 +188,9 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     _set_url(replaced)
     if REPLAYED in new and type(new) in _CLASSES.values() and not isinstance(replaced, type(new)):
         return _convert(replaced, type(new))
-    return _update_data(replaced) if isinstance(replaced, LazyData) or hasattr(replaced, "data") else replaced
+    if isinstance(replaced, LazyData) or hasattr(replaced, "data"):
+        return _update_data(replaced)
+    return replaced
 
 
 def add_vary(response: HttpResponse, fields: str) -> None:
@@ -240,11 +242,12 @@ def set_data(response: Any, source: HttpResponse) -> None:
 def _select_headers(response: HttpResponseBase, policy: ResolvedPolicy) -> list[tuple[str, str]]:
     wanted = policy.replay_headers
     kept = {*_BODY_HEADERS, "location"} if 300 <= response.status_code < 400 else _BODY_HEADERS
-    return [
-        (name, value)
-        for name, value in response.items()
-        if (wanted is None or name.lower() in wanted or name.lower() in kept) and may_be_replayed(name)
-    ]
+    headers = []
+    for name, value in response.items():
+        is_wanted = wanted is None or name.lower() in wanted or name.lower() in kept
+        if is_wanted and may_be_replayed(name):
+            headers.append((name, value))
+    return headers
 
 
 def _read_stream(response: Any, limit: int) -> bytes | None:

@@ -25,7 +25,10 @@ def find_argument_taker(cls: type, framework: Collection[type]) -> str | None:
 
     A new view would silently lose these arguments, such as a required role.
     """
-    own = {name for base in cls.__mro__ if base not in (*framework, Generic) for name in vars(base)}
+    own: set[str] = set()
+    for base in cls.__mro__:
+        if base not in (*framework, Generic):
+            own.update(vars(base))
     for name in ("as_view", "__init_subclass__"):
         if name in own:
             return f"an {name}()"
@@ -39,7 +42,8 @@ def is_decorated(view: Any, cls: type) -> bool:
 
 def rebuild_view(view: Any, cls: type, subclass: type) -> Any:
     """Return a view of ``subclass`` with the arguments, attributes and spans of ``view``, which is one of ``cls``."""
-    plain, rebuilt = _repeat_as_view(view, cls), _repeat_as_view(view, subclass)
+    plain = _repeat_as_view(view, cls)
+    rebuilt = _repeat_as_view(view, subclass)
     # Only what the subclass changes. A decorator may have changed other attributes, such as login_required.
     own = {name: value for name, value in vars(rebuilt).items() if value is not vars(plain).get(name)}
     # On a proxy, setting __wrapped__ would make it call the unprotected view.

@@ -84,7 +84,8 @@ def validate_view(view: Any, methods: Collection[str]) -> None:
     layers = [*layers_of(view)]
     owner = next((class_of(layer) for layer in layers if isinstance(layer, MethodType)), None)
     known = _validated.setdefault(owner, set()) if isinstance(owner, type) else set()
-    stack = (frozenset(methods), *(layer.__code__ if type(layer) is FunctionType else type(layer) for layer in layers))
+    codes = [layer.__code__ if type(layer) is FunctionType else type(layer) for layer in layers]
+    stack = (frozenset(methods), *codes)
     if stack not in known:
         _validate_layers(view, methods)
         known.add(stack)
@@ -131,8 +132,10 @@ def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str 
         return _find_base(type(layer.__self__).__mro__) or _find_by_super(layer)
     if not isinstance(cls, type):
         return _find_module(layer)
-    if isinstance(layer, FunctionType) and (found := _find_module(layer)):
-        return found  # It is a decorator around as_view(), and has only copied the attribute with the class.
+    if isinstance(layer, FunctionType):
+        found = _find_module(layer)
+        if found:
+            return found  # It is a decorator around as_view(), and has only copied the attribute with the class.
     if isinstance(layer, MethodType) and _find_name(layer) != "dispatch":
         return _find_by_super(layer)  # The checks of dispatch run before the other methods of the view.
     inner = _bases_after(layer) if isinstance(layer, MethodType) else cls.__mro__
@@ -158,7 +161,8 @@ def _bases_after(method: MethodType) -> tuple[type, ...]:
 
     Those before it, such as a subclass, may check access: their method runs on a replay too.
     """
-    classes, name = type(method.__self__).__mro__, _find_name(method)
+    classes = type(method.__self__).__mro__
+    name = _find_name(method)
     for position, cls in enumerate(classes, start=1):
         layers = [*layers_of(vars(cls).get(name))]
         inherited = (getattr(base, name, None) for base in cls.__bases__)
@@ -192,7 +196,12 @@ def _function_mentions(function: FunctionType, name: str) -> bool:
 
 def find_access_decorator(*handlers: Any) -> str | None:
     """Return the module of a decorator of ``handlers`` that checks access, or None."""
-    return next(filter(None, (_find_module(layer) for handler in handlers for layer in layers_of(handler))), None)
+    for handler in handlers:
+        for layer in layers_of(handler):
+            module = _find_module(layer)
+            if module:
+                return module
+    return None
 
 
 def _find_module(layer: Any) -> str | None:
@@ -203,7 +212,9 @@ def _find_module(layer: Any) -> str | None:
         return find_access_decorator(*(decorate(lambda *_, **__: None) for decorate in decorators))
     module = defining_module(layer)  # decorator_from_middleware keeps a middleware.
     is_opposite = getattr(layer, "__name__", "") == "login_not_required"
-    return module if module in ACCESS_CONTROL and not is_opposite else None
+    if module in ACCESS_CONTROL and not is_opposite:
+        return module
+    return None
 
 
 def _find_base(classes: tuple[type, ...]) -> str | None:

@@ -26,7 +26,8 @@ def can_repeat_body(request: Request) -> bool:
     stream = request.stream
     if isinstance(stream, ByteStream):
         return True
-    if (fields := getattr(stream, "fields", None)) is not None:  # httpx rewinds the files of a multipart body.
+    fields = getattr(stream, "fields", None)
+    if fields is not None:  # httpx rewinds the files of a multipart body.
         return all(_can_rewind(field.file) for field in fields if hasattr(field, "file"))
     is_unread = not getattr(stream, "_is_stream_consumed", True)
     return is_unread or isinstance(getattr(stream, "_stream", None), list | tuple)

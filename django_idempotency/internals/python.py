@@ -68,7 +68,13 @@ def stack_level_outside(packages: Collection[str]) -> int:
 
     Python hides a DeprecationWarning by the module of that line, and has ``skip_file_prefixes`` only from 3.12 on.
     """
-    level, frame = 1, currentframe()
-    while (frame := frame and frame.f_back) and frame.f_globals.get("__name__", "").partition(".")[0] in packages:
-        level += "importlib._bootstrap" not in frame.f_code.co_filename  # warn() does not count these.
+    level = 1
+    frame = currentframe()
+    while frame is not None and frame.f_back is not None:
+        frame = frame.f_back
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package not in packages:
+            break
+        if "importlib._bootstrap" not in frame.f_code.co_filename:  # warn() does not count these.
+            level += 1
     return level

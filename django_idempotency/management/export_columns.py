@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import islice
 from typing import IO
 
 from ..core.wording import visible
@@ -61,6 +61,31 @@ def find_headings(row: list[str], name: str) -> list[int]:
 
 def _choose_table(file: IO[str], wanted: str | None, recognize: Recognize) -> tuple[str | None, Table, set[str]]:
     """Return the separator that reveals the most keys or references, its sample, and those that it reveals."""
+    tables, error = _sample_with_each_separator(file)
+    cells: set[str] = set()
+    for table in tables.values():
+        cells.update(*table.values())
+    known = recognize(cells - {""})
+
+    def count_known(separator: str | None) -> int:
+        return sum(not known.isdisjoint(row) for row in tables[separator].values())
+
+    def rank(separator: str | None) -> tuple[int, int]:
+        split_rows = sum(len(row) > 1 for row in tables[separator].values())
+        return count_known(separator), split_rows
+
+    if count_known(None) and not wanted:  # This is a plain list, whose references may contain separators.
+        narrow = [each for each in tables if _width(tables[each]) == 1]
+        best = max([None, *narrow], key=count_known)
+    else:
+        best = max(tables, key=rank)
+    if error and not count_known(best) and _width(tables[best]) == 1:
+        raise error
+    return best, tables[best], known
+
+
+def _sample_with_each_separator(file: IO[str]) -> tuple[dict[str | None, Table], UnreadableExport | None]:
+    """Return the samples, and the error of the most frequent separator that the file cannot be read with."""
     length = sum(1 for _ in read_rows(file, None))
     if not length:  # An export that has failed must not pass for a clean result.
         raise UnreadableExport("is empty. Export it again.")
@@ -78,23 +103,9 @@ def _choose_table(file: IO[str], wanted: str | None, recognize: Recognize) -> tu
         except UnreadableExport as error:
             errors[separator] = error
     tables[None] = lines
-    known = recognize({cell for table in tables.values() for row in table.values() for cell in row if cell})
-
-    def count_known(separator: str | None) -> int:
-        return sum(not known.isdisjoint(row) for row in tables[separator].values())
-
-    def rank(separator: str | None) -> tuple[int, int]:
-        split_rows = sum(len(row) > 1 for row in tables[separator].values())
-        return count_known(separator), split_rows
-
-    if count_known(None) and not wanted:  # This is a plain list, whose references may contain separators.
-        narrow = [each for each in tables if _width(tables[each]) == 1]
-        best = max([None, *narrow], key=count_known)
-    else:
-        best = max(tables, key=rank)
-    if errors and not count_known(best) and _width(tables[best]) == 1:
-        raise errors[max(errors, key=text.count)]
-    return best, tables[best], known
+    if not errors:
+        return tables, None
+    return tables, errors[max(errors, key=text.count)]
 
 
 def _sample(rows: Rows, step: int) -> Table:
@@ -157,30 +168,51 @@ def _find_known_column(table: Table, known: set[str]) -> int:
 
 def _ask_for_column(cause: str, table: Table, indexes: Collection[int] = ()) -> UnreadableExport:
     row = max(islice(table.values(), _TOP_ROWS), key=_count_filled)
-    choices = ", ".join(f"{index + 1} ({visible(get_cell(row, index)[:40])})" for index in indexes or range(len(row)))
-    return UnreadableExport(f"{cause}. Pass --column with the heading or the number of one of these: {choices}.")
+    choices = []
+    for index in indexes or range(len(row)):
+        heading = visible(get_cell(row, index)[:40])
+        choices.append(f"{index + 1} ({heading})")
+    listed = ", ".join(choices)
+    return UnreadableExport(f"{cause}. Pass --column with the heading or the number of one of these: {listed}.")
 
 
 def _find_header(table: Table, index: int, known: set[str], names: Collection[str]) -> int | None:
     """Return the line of the header. It is above the first known value, but so may be the row of a lost charge."""
-    top = list(takewhile(lambda line: get_cell(table[line], index) not in known, islice(table, _TOP_ROWS)))
+    top = []
+    for line in islice(table, _TOP_ROWS):
+        if get_cell(table[line], index) in known:
+            break
+        top.append(line)
     if not top:
         return None
     named = [line for line in top if _is_heading(get_cell(table[line], index), names)]
     line = max(named or top, key=lambda line: _count_filled(table[line]))  # A title has fewer cells.
     if named:
         return line
-    # In any language, a header has words where the rows below it have amounts or dates.
-    words = [place for place, cell in enumerate(table[line]) if cell and not re.search(r"\d", cell)]
-    below = [row for row in table.values() if get_cell(row, index) in known]
-    is_above_numbers = any(
-        all(re.match(r"\W*\d", get_cell(row, place)) for row in below) for place in words if place != index
-    )
-    return line if below and index in words and is_above_numbers else None
+    known_rows = [row for row in table.values() if get_cell(row, index) in known]
+    if known_rows and _has_words_above_numbers(table[line], known_rows, index):
+        return line
+    return None
+
+
+def _has_words_above_numbers(header: list[str], rows: list[list[str]], key_index: int) -> bool:
+    """In any language, a header has words where the rows below it have amounts or dates."""
+    with_words = [index for index, cell in enumerate(header) if cell and not re.search(r"\d", cell)]
+    if key_index not in with_words:
+        return False
+    with_words.remove(key_index)
+    return any(_has_only_numbers(rows, index) for index in with_words)
+
+
+def _has_only_numbers(rows: list[list[str]], index: int) -> bool:
+    return all(re.match(r"\W*\d", get_cell(row, index)) for row in rows)
 
 
 def _is_heading(cell: str, names: Collection[str]) -> bool:
-    return bool(cell) and (_simplify(cell) in map(_simplify, names) or bool(_USUAL_HEADING.fullmatch(_simplify(cell))))
+    if not cell:
+        return False
+    heading = _simplify(cell)
+    return heading in map(_simplify, names) or bool(_USUAL_HEADING.fullmatch(heading))
 
 
 def _simplify(heading: str) -> str:

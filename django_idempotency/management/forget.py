@@ -73,7 +73,8 @@ def run(output: Output, options: Options) -> None:
     lines = (f"{report.database}: {line}" for report in found for line in _describe(report, dry_run))
     output.print_reports(found, lines, dry_run=dry_run)
     reports.raise_errors(found)
-    if similar and scope not in similar and not any(report.forgotten or report.in_flight for report in found):
+    has_found_keys = any(report.forgotten or report.in_flight for report in found)
+    if similar and scope not in similar and not has_found_keys:
         # Only named: it may be another caller, and nothing brings an answer back.
         raise CommandError(
             f"No record has the scope {scope!r}. Did you mean {' or '.join(map(repr, sorted(similar)))}?"

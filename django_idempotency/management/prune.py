@@ -53,7 +53,8 @@ def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a partition needs review."""
 
     def prune_one(report: PruneReport) -> None:
-        alias, now = report.database, datetime.now(timezone.utc)
+        alias = report.database
+        now = datetime.now(timezone.utc)
 
         def show(done: int, of: int) -> None:
             output.print_progress(f"{alias}: deleted {done:,} of about {max(done, of):,}")

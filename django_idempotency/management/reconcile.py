@@ -89,7 +89,9 @@ def _moment(text: str) -> datetime:
     if settings.USE_TZ and timezone.is_naive(moment):
         return timezone.make_aware(moment)
     # Without USE_TZ, rows have naive times.
-    return timezone.make_naive(moment) if not settings.USE_TZ and timezone.is_aware(moment) else moment
+    if not settings.USE_TZ and timezone.is_aware(moment):
+        return timezone.make_naive(moment)
+    return moment
 
 
 def run(output: Output, options: Options) -> None:
@@ -114,7 +116,8 @@ def _list_duplicates(output: Output, options: Options) -> None:
         raise CommandError(str(error)) from error
     if not declared:
         raise CommandError("No Reconciliation is declared. List them in a module named 'reconciliations' of an app.")
-    since, limit = options["since"], _get_limit(options)
+    since = options["since"]
+    limit = _get_limit(options)
 
     def compare(report: ReconcileReport) -> None:
         for each in declared:

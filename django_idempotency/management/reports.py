@@ -82,7 +82,9 @@ class Output:
 
     def print_errors(self, reports: Iterable[DatabaseReport]) -> None:
         """Print which databases failed, if the reports are not printed."""
-        for report in reports if self._is_silent and not self._as_json else ():
+        if self._as_json or not self._is_silent:
+            return
+        for report in reports:
             if report.error:
                 self._command.stderr.write(f"{report.database}: {report.error}")
 
@@ -146,8 +148,11 @@ def report_each(
 
 
 def explain(error: Exception, *, forbidden: str | None = None) -> str:
-    state = "42P01" if is_missing(error) else sqlstate(error) or ""
-    return (forbidden if state == "42501" else _REASONS.get(state)) or f"{error}".strip()
+    state = "42P01" if is_missing(error) else sqlstate(error)
+    reason = _REASONS.get(state or "")
+    if state == "42501":  # insufficient_privilege
+        reason = forbidden
+    return reason or str(error).strip()
 
 
 def raise_errors(reports: Iterable[DatabaseReport]) -> None:

@@ -42,8 +42,13 @@ class ShowReport(reports.DatabaseReport):
     """By the id of the record, if ``--body`` asks for them."""
 
     def document(self) -> dict[str, Any]:
-        bodies = {pk: dict([_read_body(body)]) for pk, body in self.bodies.items()}
-        records = [_facts(record) | bodies.get(record.pk, {}) for record in self.records]
+        records = []
+        for record in self.records:
+            facts = _facts(record)
+            if record.pk in self.bodies:
+                name, text = _read_body(self.bodies[record.pk])
+                facts[name] = text
+            records.append(facts)
         return {"database": self.database, "records": records, "error": self.error}
 
 
@@ -90,8 +95,7 @@ def run(output: Output, options: Options) -> None:
                     report.error = f"the body of {pk} cannot be read: {error}"
 
     found = reports.report_each(options, ShowReport, find)
-    lines = (line for report in found for record in report.records for line in _describe(report, record))
-    output.print_reports(found, lines)
+    output.print_reports(found, _describe_all(found))
     reports.raise_errors(found)
     if not any(report.records for report in found):
         raise CommandError("There is no such record.", returncode=reports.NEEDS_ATTENTION)
@@ -119,11 +123,17 @@ def _facts(record: Any) -> dict[str, Any]:
         "id": str(record.pk),
         "state": record.state,
         "now": display.find_state(record),
-        **{name: getattr(record, name) for name in ("scope", "key", "mode", "attempts")},
+        "scope": record.scope,
+        "key": record.key,
+        "mode": record.mode,
+        "attempts": record.attempts,
         "age": record.age.total_seconds(),
         "lease_left": _seconds(record.lease_left),
         "kept_for": _seconds(record.kept_for),
-        **{name: getattr(record, name) for name in ("operation", "recovery_point", "held_reason", "sweeps")},
+        "operation": record.operation,
+        "recovery_point": record.recovery_point,
+        "held_reason": record.held_reason,
+        "sweeps": record.sweeps,
         "cause": record.cause,
         "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
         "response_status": record.response_status,
@@ -143,6 +153,12 @@ def _read_body(body: Any) -> tuple[str, str | None]:
         return "body", bytes(body).decode()
     except UnicodeDecodeError:
         return "body_base64", base64.b64encode(body).decode()
+
+
+def _describe_all(found: list[ShowReport]) -> Iterator[str]:
+    for report in found:
+        for record in report.records:
+            yield from _describe(report, record)
 
 
 def _describe(report: ShowReport, record: Any) -> Iterator[str]:

@@ -67,7 +67,10 @@ class _Stop:
 
     def wait(self, seconds: float) -> None:
         until = time.monotonic() + seconds
-        while not self.asked and (left := until - time.monotonic()) > 0:
+        while not self.asked:
+            left = until - time.monotonic()
+            if left <= 0:
+                break
             time.sleep(min(left, 0.25))
 
 

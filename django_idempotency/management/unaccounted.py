@@ -41,7 +41,8 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(output: Output, options: Options, limit: int | None) -> None:
     """:raises CommandError: the arguments do not fit, a database failed, or something is not accounted for."""
-    steps, fields = options["step"] or [], [_field(label) for label in options["field"] or []]
+    steps = options["step"] or []
+    fields = [_field(label) for label in options["field"] or []]
     if not (options["against"] and (steps or fields)):
         raise CommandError("Pass --against FILE with --step NAME for derived keys, or with --field for references.")
     charges = _read(options, fields)

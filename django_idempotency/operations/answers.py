@@ -46,7 +46,7 @@ def result_of(answer: Answer) -> Any:
 
 
 RUN = "RUN"
-"""In the scope of a function, this stands where that of a view has the HTTP method."""
+"""The scope of a view ends with its HTTP method, such as POST. The scope of a function ends with this."""
 
 _TYPED = b"typed:"
 """Begins a body that has types. It is no JSON, so a worker of format 2 fails instead of returning text for a number."""

@@ -84,7 +84,10 @@ class Operation(Generic[Parameters]):
                 "compares a retry before the operation is known."
             )
         kept = claim.store.alias
-        if self.definition.policy.using is not None and (alias := database_for(ours, claim.row.scope)) != kept:
+        if self.definition.policy.using is None:
+            return
+        alias = database_for(ours, claim.row.scope)
+        if alias != kept:
             raise MisusedOperation(
                 f"The operation {name!r} uses {alias!r}, but its view keeps keys on {kept!r}: a phase would not commit "
                 "together with its record. Set the same `using` on both."

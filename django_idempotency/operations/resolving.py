@@ -35,7 +35,8 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     :raises NeedsReview: only a person can decide.
     """
     progress, record = claim.progress, claim.taken_over
-    if record is None or progress is None or (call := progress.awaited_call) is None or call.was_never_executed:
+    call = progress.awaited_call if progress else None
+    if record is None or progress is None or call is None or call.was_never_executed:
         return False
     options = definition.options_of(call)
     if definition.needs_person(options):

@@ -40,7 +40,7 @@ def run(
         )
     claim.begin_operation(definition)
     progress = _find_progress(claim, definition, parameters)
-    with _lost_phases_refused(claim):
+    with _refuse_if_phases_are_lost(claim):
         require_known_path(claim, definition, progress)
         # Once a reversal has begun, every later run goes on with it.
         compensating = settle_open_call(claim, definition, is_retry=is_retry) or progress.compensating
@@ -53,11 +53,12 @@ def run(
     given = deepcopy(dict(progress.parameters))
     is_resumed = claim.progress is not None
     try:
-        with _lost_phases_refused(claim), _unstorable_reviewed(claim):
+        with _refuse_if_phases_are_lost(claim), _review_if_not_storable(claim):
             answer = function(op, **given)
     except TypeError as error:
         # Not before the call: a decorator may take or add an argument, which the signature does not show.
-        if is_resumed and (misfit := find_misfit(function, op, **given)):
+        misfit = find_misfit(function, op, **given) if is_resumed else None
+        if misfit:
             raise OperationChanged(f"What was recorded does not fit {definition.name!r} any more: {misfit}.") from error
         raise
     except Declined as declined:
@@ -89,11 +90,12 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
 
 
 @contextmanager
-def _lost_phases_refused(claim: PhasedClaim) -> Iterator[None]:
+def _refuse_if_phases_are_lost(claim: PhasedClaim) -> Iterator[None]:
     """:raises NeedsReview: the database has lost a phase. To repeat or reverse it could contradict a later call."""
 
     def refuse() -> None:
-        if claim.progress is not None and (lost := claim.progress.lost_phases):
+        if claim.progress is not None and claim.progress.lost_phases:
+            lost = claim.progress.lost_phases
             raise LostPhases(f"the database has lost phases, perhaps in a failover: {', '.join(lost)}")
 
     refuse()
@@ -106,7 +108,7 @@ def _lost_phases_refused(claim: PhasedClaim) -> Iterator[None]:
 
 
 @contextmanager
-def _unstorable_reviewed(claim: PhasedClaim) -> Iterator[None]:
+def _review_if_not_storable(claim: PhasedClaim) -> Iterator[None]:
     """:raises ResultNotStorable: the result of a step that follows a call cannot be stored."""
     try:
         yield

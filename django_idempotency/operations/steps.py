@@ -75,7 +75,9 @@ class Op:
     def current_call(self) -> Step:
         """In the function of a call, that call. It has the time ``started_at`` of its first attempt, and
         ``has_earlier_doubt``, which is True if an attempt before this one may have been executed."""
-        call = self._claim.progress.step(self._sending) if self._sending and self._claim.progress else None
+        call = None
+        if self._sending and self._claim.progress:
+            call = self._claim.progress.step(self._sending)
         if call is None:
             raise MisusedOperation("Read op.current_call inside the function that you pass to op.call.")
         return call
@@ -102,7 +104,8 @@ class Op:
 
     def derived_key(self, step: str) -> str:
         """Return the key that :meth:`call` passes to the function of this step."""
-        row, recorded = self._claim.row, self._progress.step(step)
+        row = self._claim.row
+        recorded = self._progress.step(step)
         if recorded is not None and recorded.key is not None:
             return recorded.key
         namespace = self._progress.terms.get(NAMESPACE)

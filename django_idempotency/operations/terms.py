@@ -22,7 +22,10 @@ RESERVATION = "reservation"
 def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
     """Return the policy of the view, with the terms of the operation wherever the view has those of the settings."""
     usual = current().resolve(IdempotencyPolicy())
-    adopted = {name: getattr(operation, name) for name in _TERMS if getattr(view, name) == getattr(usual, name)}
+    adopted = {}
+    for name in _TERMS:
+        if getattr(view, name) == getattr(usual, name):
+            adopted[name] = getattr(operation, name)
     # With refuse_late, the view would take a retry for timely whose record is gone, and run it again.
     if operation.retention != usual.retention and (view.refuse_late or "retention" not in adopted):
         adopted["retention"] = max(view.retention, operation.retention)

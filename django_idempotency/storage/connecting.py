@@ -108,13 +108,19 @@ def repeat_if_broken(connection: BaseDatabaseWrapper, act: Callable[[], Result])
         if connection.in_atomic_block:
             raise
         drop_after(error, connection)
-        try:
-            with _bypass_pool(connection):
-                return act()
-        except DatabaseFailure as refusal:
-            if getattr(connection, "pool", None) is None or not is_too_many_connections(refusal):
-                raise
-        return act()  # The pool has replaced the broken connection, and so has taken the last one that is allowed.
+        return _repeat_on_new_connection(connection, act)
+
+
+def _repeat_on_new_connection(connection: BaseDatabaseWrapper, act: Callable[[], Result]) -> Result:
+    try:
+        with _bypass_pool(connection):
+            return act()
+    except DatabaseFailure as error:
+        has_pool = getattr(connection, "pool", None) is not None
+        if not has_pool or not is_too_many_connections(error):
+            raise
+    # The pool has replaced the broken connection with the last one that the server allows, so use that one.
+    return act()
 
 
 @contextmanager

@@ -45,5 +45,6 @@ def _first_bytes(column: str, size: int) -> Substr:
 
 
 def _encrypted_start(column: str) -> Case:
-    text, length_in_base64 = Cast(column, TextField()), ceil(KEY_ID_END * 4 / 3)
+    text = Cast(column, TextField())
+    length_in_base64 = ceil(KEY_ID_END * 4 / 3)
     return Case(When(StartsWith(text, _ENCRYPTED), then=Substr(text, len(_ENCRYPTED) + 1, length_in_base64)))

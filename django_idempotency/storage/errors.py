@@ -21,12 +21,16 @@ def error_class(error: BaseException) -> str:
 def _number(error: BaseException) -> int | None:
     """Return the MariaDB or MySQL error number of the driver's exception behind ``error``, or ``None``."""
     cause = error.__cause__
-    return cause.args[0] if cause is not None and cause.args and isinstance(cause.args[0], int) else None
+    if cause is not None and cause.args and isinstance(cause.args[0], int):
+        return cause.args[0]
+    return None
 
 
 def _message(error: BaseException) -> str:
     """Return the text that an error was raised with. ``str()`` of a project's error may query rows that are gone."""
-    return error.args[0] if error.args and isinstance(error.args[0], str) else ""
+    if error.args and isinstance(error.args[0], str):
+        return error.args[0]
+    return ""
 
 
 _STATES = {
@@ -84,12 +88,15 @@ def sqlstate(error: BaseException) -> str | None:
         return "55P03"
     if (number := _number(error)) is not None:
         # The driver has 0 for a closed connection, and from 2000 to 2999 for one that has failed.
-        return _STATES.get(number, "08006" if number // 1000 == 2 or number == 0 else "HY000")
+        is_disconnected = number == 0 or 2000 <= number <= 2999
+        return _STATES.get(number, "08006" if is_disconnected else "HY000")
     original = error.__cause__ or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
     if state is None and any(words in _message(original) for words in _NOT_SENT):
         return "55000"
-    return "08006" if state in ("XX000", "57000") and _is_pgpool_disconnect(original) else state
+    if state in ("XX000", "57000") and _is_pgpool_disconnect(original):
+        return "08006"
+    return state
 
 
 def _is_pgpool_disconnect(error: BaseException) -> bool:

@@ -210,8 +210,10 @@ def _claim_plainly(
     backend_pid, primary, isolation, *_ = prepared
     if inserted and not sealed:
         return ClaimAnswer(Verdict.CLAIMED, backend_pid=backend_pid, primary=primary)
-    if found and isolation == "read committed" and (record := _read_sealed(claim, found[1:])):
-        return ClaimAnswer(Verdict.FOUND, record, backend_pid, primary)
+    if found and isolation == "read committed":
+        record = _read_sealed(claim, found[1:])
+        if record:
+            return ClaimAnswer(Verdict.FOUND, record, backend_pid, primary)
     return None
 
 
@@ -231,7 +233,9 @@ def _claim_message(max_wait: float, silence: float | None, then: str | None, *, 
     if silence is not None:
         setting = "idle_in_transaction_session_timeout"
         statements.append(_LIMIT_SILENCE.format(setting=setting, limit=milliseconds(silence)))
-    return "; ".join([*statements, then] if then else statements)
+    if then:
+        statements.append(then)
+    return "; ".join(statements)
 
 
 def _claim_arguments(claim: ClaimRow) -> dict[str, Any]:

@@ -196,12 +196,14 @@ class PortableStore:
         self, id: UUID, owner_token: UUID, reason: str, *, sweep_after: float | None, end_lease: bool = False
     ) -> bool:
         now = self._now()
-        held = self._owned(id, owner_token).update(
-            held_reason=reason,
-            held_at=Coalesce("held_at", models.Value(now)),
-            sweep_after=as_kept(NEVER) if sweep_after is None else now + timedelta(seconds=sweep_after),
-            **({"lease_expires_at": Least("lease_expires_at", models.Value(now))} if end_lease else {}),
-        )
+        changes: dict[str, Any] = {
+            "held_reason": reason,
+            "held_at": Coalesce("held_at", models.Value(now)),
+            "sweep_after": as_kept(NEVER) if sweep_after is None else now + timedelta(seconds=sweep_after),
+        }
+        if end_lease:
+            changes["lease_expires_at"] = Least("lease_expires_at", models.Value(now))
+        held = self._owned(id, owner_token).update(**changes)
         return held == 1
 
     def take_if_stale(self, id: UUID, owner_token: UUID, *, lease: float, stale_after: float) -> Record | None:
@@ -215,7 +217,9 @@ class PortableStore:
             return None
         record = self.find(id)
         # If this process was suspended in between, somebody else may own it by now.
-        return record if record is not None and record.owner_token == owner_token else None
+        if record is not None and record.owner_token == owner_token:
+            return record
+        return None
 
     def take_seen(self, seen: ClaimVersion, owner_token: UUID, *, lease: float) -> Record | None:
         return self.find(seen.id) if self._take(seen.id, self._as_seen(seen), owner_token, lease) else None

@@ -42,7 +42,7 @@ def add(alias: str, row: StagedTask) -> None:
     elif connection.vendor == "postgresql":
         with connection.cursor() as cursor:
             cursor.execute(_ADD, (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER))
-            (primaries[connection],) = cursor.fetchone()
+            primaries[connection] = cursor.fetchone()[0]
         return
     row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
     StagedTask.objects.using(alias).bulk_create([row])

@@ -155,7 +155,10 @@ def mark_beginning(connection: BaseDatabaseWrapper) -> None:
     On MariaDB, it sets a savepoint for :func:`require_same_transaction`, unless the transaction is inside another one.
     """
     db.forget_schema(connection)
-    if connection.vendor == "mysql" and len(blocks := db.read_nesting(connection).blocks) == 1:
+    if connection.vendor != "mysql":
+        return
+    blocks = db.read_nesting(connection).blocks
+    if len(blocks) == 1:
         execute_unwrapped(connection, f"SAVEPOINT {_BEGINNING}")
         _marked.add(blocks[0])
 

@@ -110,7 +110,8 @@ def read_parsed_form(request: HttpRequest) -> MultipartBody:
             "calls request.read(), and let it use request.body instead."
         )
     # Keep request.POST out of local variables, where an error report would show its passwords.
-    files, length = request.FILES, read_length(request)
+    files = request.FILES
+    length = read_length(request)
     # Django silently drops parts that it cannot read. If the stream was consumed before, it drops all of them.
     if not request.POST and not files and not (length is not None and _is_empty_form(request, length)):
         raise MalformedBody("no part of its form can be read, or something in front of the view has read them before")

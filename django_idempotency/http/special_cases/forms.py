@@ -84,7 +84,9 @@ def _is_validated(value: Any, request: HttpRequest) -> bool:
 
 def _is_deleted(form: Any) -> bool:
     """Return ``True`` for a row of a formset that is to be deleted. Its errors do not keep the others from saving."""
-    cleaned = getattr(form, "cleaned_data", None) if _is_a(BaseForm, form) and form.prefix else None
+    if not _is_a(BaseForm, form) or not form.prefix:
+        return False
+    cleaned = getattr(form, "cleaned_data", None)
     return isinstance(cleaned, Mapping) and bool(cleaned.get(DELETION_FIELD_NAME))  # clean() may return anything.
 
 

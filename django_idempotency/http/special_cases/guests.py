@@ -60,9 +60,14 @@ def find_former_principal(
 
     Records are only created for valid sessions, so a forged cookie matches none.
     """
-    session, cookie = request.session, request.COOKIES.get(settings.SESSION_COOKIE_NAME)
+    session = request.session
+    cookie = request.COOKIES.get(settings.SESSION_COOKIE_NAME)
     name = getattr(session, GUEST_NAME)
-    former = session.get(_FORMER_NAME) if name else cookie and name_session(cookie)
+    former = None
+    if name:
+        former = session.get(_FORMER_NAME)
+    elif cookie:
+        former = name_session(cookie)
     if not former:
         return None
     setattr(session, GUEST_NAME, former)

@@ -90,7 +90,10 @@ class SessionKeeper:
         session = self._session
         # A rollback could not undo the save if a subclass also writes to a cache, or sessions use another database.
         is_due = type(session) is SessionStore and _may_be_changed(session) and session.session_key
-        if is_due and connections[alias := router.db_for_write(session.model)].in_atomic_block:
+        if not is_due:
+            return
+        alias = router.db_for_write(session.model)
+        if connections[alias].in_atomic_block:
             _save_unless_locked(session, alias)
 
     def _save_before_disconnect(self) -> None:
@@ -161,5 +164,6 @@ def _may_have_row(session: object) -> bool:
 
 def _has_lost_row(session: SessionStore) -> bool:
     # Not by session.exists(), which may find it in a cache, or miss it on a replica.
-    key, rows = session.session_key, session.model.objects.using(router.db_for_write(session.model))
+    key = session.session_key
+    rows = session.model.objects.using(router.db_for_write(session.model))
     return key is not None and not rows.filter(session_key=key).exists()

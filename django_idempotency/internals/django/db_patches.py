@@ -50,7 +50,9 @@ class Patches:
             vars(connection).pop(method, None)
             if before is not None:  # Restore the patch of an outer claim or a profiler.
                 vars(connection)[method] = before
-        for cursor in [*self._holdable_cursors] if has_failed and self._holdable_cursors else ():
+        if not has_failed or not self._holdable_cursors:
+            return
+        for cursor in list(self._holdable_cursors):
             # Otherwise, the connection is closed, or back in its pool.
             if cursor.connection is cursor.db.connection:
                 with suppress(DatabaseFailure), cursor.db.wrap_database_errors:
@@ -65,7 +67,8 @@ class Patches:
             return cursor
         block, savepoints = connection.atomic_blocks[-1], [*connection.savepoint_ids]
         thread = threading.get_ident()
-        close, close_silently = cursor.close, _build_silent_close(cursor)
+        close = cursor.close
+        close_silently = _build_silent_close(cursor)
 
         def close_if_it_exists() -> None:
             is_in_block = (

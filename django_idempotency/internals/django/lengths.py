@@ -94,11 +94,14 @@ def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
 def find_least_length(request: HttpRequest, stream: Any) -> int:
     """Return how many bytes a complete body has at least. A middleware may have wrapped the stream of Django."""
     length = read_length(request) or 0
-    if isinstance(limit := getattr(stream, "limit", None), int) and limit <= length:
+    limit = getattr(stream, "limit", None)
+    if isinstance(limit, int) and limit <= length:
         return limit  # A larger one may be only the most that the project allows.
     # Unpacked or decrypted bodies can be shorter than Content-Length. If gzip or JSON is cut off, it fails to parse.
     is_packed = isinstance(stream, GzipFile) or "HTTP_CONTENT_ENCODING" in request.META
-    return 0 if is_packed or is_json(request.content_type or "") else length
+    if is_packed or is_json(request.content_type or ""):
+        return 0
+    return length
 
 
 def read_length(request: HttpRequest) -> int | None:

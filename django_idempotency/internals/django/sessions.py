@@ -18,7 +18,8 @@ def read_anew(session: SessionBase) -> None:
 
 def allow_expiry(session: cache.SessionStore) -> None:
     """Let the cache drop an expired session. SessionMiddleware would take that for a logout elsewhere, and send 400."""
-    save, expires = session.save, time.monotonic() + session.get_expiry_age() - 1  # The age is in whole seconds.
+    save = session.save
+    expires = time.monotonic() + session.get_expiry_age() - 1  # The age is in whole seconds.
 
     def save_unless_expired(must_create: bool = False) -> None:
         try:
@@ -33,14 +34,17 @@ def allow_expiry(session: cache.SessionStore) -> None:
 def prevent_saving(session: SessionBase) -> None:
     """Keep SessionMiddleware from saving the session and from sending its cookie, unless it is changed again.
 
-    Under SESSION_SAVE_EVERY_REQUEST, it spares only a request without a session. The cookie of a duplicate could then
-    undo a login or a logout. Other middleware must still find the session, and only the stack tells who asks.
+    Under SESSION_SAVE_EVERY_REQUEST, the cookie of a duplicate could undo a login or a logout. The middleware has only
+    one way out: if ``request.session.is_empty()`` raises ``AttributeError``, it assumes that there is no session, and
+    returns. Other middleware still needs the session, so the error is raised for this one caller.
     """
-    session.modified, is_empty = False, session.is_empty
+    session.modified = False
+    is_empty = session.is_empty
 
     def is_empty_if_changed() -> bool:
-        # By the module, because Datadog replaces the code.
-        if sys._getframe(1).f_globals.get("__name__") == SessionMiddleware.__module__ and not session.modified:
+        # Compare modules and not functions, because Datadog replaces the middleware's code.
+        calling_module = sys._getframe(1).f_globals.get("__name__")
+        if calling_module == SessionMiddleware.__module__ and not session.modified:
             raise AttributeError("SessionMiddleware takes this for a request without a session.")
         return is_empty()
 

@@ -132,7 +132,8 @@ def _is_started(request: HttpRequest) -> bool:
 
 def stop_buffering(request: HttpRequest) -> None:
     """Give the stream of the server back if nothing has read it. A view without a claim may want only its beginning."""
-    if isinstance(stream := getattr(request, "_stream", None), _UnreadBody):
+    stream = getattr(request, "_stream", None)
+    if isinstance(stream, _UnreadBody):
         request._stream = stream.source
 
 
@@ -151,9 +152,11 @@ def peek(request: Any, read: Callable[[Any], _T]) -> _T | None:
     is_parsed = is_parsed_from_stream(request)
     if isinstance(stream, _UnreadBody):
         stream = stream.file
-    elif not isinstance(stream, _FILES) and isinstance(sent := request.META.get("wsgi.input"), _KEPT):
+    elif not isinstance(stream, _FILES) and isinstance(request.META.get("wsgi.input"), _KEPT):
+        sent = request.META["wsgi.input"]
         # A permission may have read through a wrapper, which cannot be rewound. So the bytes behind it are compared.
-        place, found = sent.tell(), read(sent)
+        place = sent.tell()
+        found = read(sent)
         sent.seek(place)
         return found
     elif ends_early(request, stream):  # Django may have parsed the form, as its protection against CSRF does.
@@ -170,9 +173,9 @@ def _has_stand_in(request: Any) -> bool:
     """Return ``True`` if a middleware has left a large ``request.body`` empty. The REST framework reads the stream."""
     stream = getattr(request, "_stream", None)
     is_kept = isinstance(stream, _SmallBody | SpooledTemporaryFile | io.BufferedRandom)
-    return bool(
-        not request._body and read_length(request) and (is_kept or not getattr(request, "_read_started", False))
-    )
+    if request._body or not read_length(request):
+        return False
+    return is_kept or not getattr(request, "_read_started", False)
 
 
 def call_and_rewind(request: HttpRequest, view_request: Any, function: Callable[..., _T], *args: Any) -> _T:
@@ -258,11 +261,11 @@ class Bookmark:
         if isinstance(vars(request).get("_stream"), _UnreadBody):
             return
         self._in_uploads = {upload: upload.tell() for upload in find_uploads(request, view_request)}
-        self._in_streams = [
-            (each, each.tell())
-            for each in (vars(request).get("_stream"), vars(view_request).get("_stream"))
-            if isinstance(each, _FILES) and not each.closed and each.tell() and not is_parsed_from_stream(request)
-        ]
+        for stream in (vars(request).get("_stream"), vars(view_request).get("_stream")):
+            if not isinstance(stream, _FILES) or stream.closed:
+                continue
+            if stream.tell() and not is_parsed_from_stream(request):
+                self._in_streams.append((stream, stream.tell()))
 
     def restore(self) -> None:
         for upload in find_uploads(self._request, self._view_request):  # The key may be the hash of a file.

@@ -25,7 +25,8 @@ class Command(BaseCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         subcommands = parser.add_subparsers(dest="subcommand", required=True, metavar="subcommand")
         for module in _SUBCOMMANDS:
-            name, description = module.__name__.rpartition(".")[2], (module.__doc__ or "").strip()
+            name = module.__name__.rpartition(".")[2]
+            description = (module.__doc__ or "").strip()
             subparser = subcommands.add_parser(name, help=description.partition("\n")[0], description=description)
             subparser.set_defaults(run=module.run)
             module.add_arguments(subparser)
