@@ -18,6 +18,7 @@ _FAILED = frozenset({"failed"})
 _FAILED_AT_STRIPE = _FAILED | {
     "blocked",
     "canceled",
+    "incomplete",
     "requires_action",
     "requires_confirmation",
     "requires_payment_method",
@@ -49,7 +50,7 @@ class Charges:
 
 def read_charges(file: IO[str], layout: Layout) -> Charges:
     charges = Charges(column=layout.index + 1)
-    statuses = _Statuses(layout.header)
+    statuses = _Statuses(layout)
     origin_columns = _find_origin_columns(layout)
     spellings: dict[str, str] = {}
     first_lines: dict[str, int] = {}
@@ -93,12 +94,15 @@ def _find_origin_columns(layout: Layout) -> list[int]:
 class _Statuses:
     """Reads the column "Status", if the header has exactly one."""
 
-    def __init__(self, header: list[str]) -> None:
+    def __init__(self, layout: Layout) -> None:
+        header = layout.header
         self._indexes = find_headings(header, "status")
         self._width = len(header)
         self._failed = _FAILED
         if _is_from_stripe(header):
             self._failed = _FAILED_AT_STRIPE
+        if layout.index in find_headings(header, _SESSION_HEADING):  # A shop books a session only for money it keeps.
+            self._failed |= {"pending", "processing", "refunded"}
 
     def has_failed(self, row: list[str]) -> bool:
         return self.read(row) in self._failed

@@ -64,7 +64,7 @@ class Findings:
         if charges.failed_rows:
             yield f"Not counted as charges: {number_of(charges.failed_rows, 'failed row')}."
         if self.failed_later:
-            yield f"Accepted at first, and not paid in the end: {number_of(len(self.failed_later), 'payment')}."
+            yield f"Accepted here, but not paid: {number_of(len(self.failed_later), 'payment')}."
             for key in self.failed_later[: self.limit]:
                 yield f"  {key}"
         if charges.rows_of_other_origin:

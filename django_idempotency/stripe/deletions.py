@@ -12,7 +12,7 @@ _CANCEL_SUBSCRIPTION = "SubscriptionService.cancel"
 
 def is_deletion(method: object) -> bool:
     name = getattr(method, "__qualname__", "")
-    return name == _CANCEL_SUBSCRIPTION or "Service.delete" in name
+    return name in (_CANCEL_SUBSCRIPTION, "SourceService.detach") or "Service.delete" in name
 
 
 def delete_again(method: Any, arguments: Sequence[Any], *, options: Mapping[str, Any]) -> Any:

@@ -125,7 +125,9 @@ class Stripe:
                     decline(error)
                 raise
 
-        system = self._owed_calls if keep_trying else self._other_calls
+        system = self._other_calls
+        if keep_trying and op.patched(f"{name}: keeps trying"):  # A call that has begun must keep its system.
+            system = self._owed_calls
         return dict(op.call(name, send, system=system))
 
     def answer(self, event: Mapping[str, Any] | stripe.Event | stripe.v2.core.EventNotification) -> bool:

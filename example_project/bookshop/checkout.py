@@ -38,7 +38,9 @@ def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
     try:
         session = STRIPE.call(op, "session", STRIPE.client.v1.checkout.sessions.create, params, is_harmless=True)
     except Declined:
-        return op.finish(lambda: orders.advance(order, "failed"), status=303, headers=[("Location", order_page)])
+        return op.finish(
+            lambda: orders.fail_if_open(order, session=None), status=303, headers=[("Location", order_page)]
+        )
 
     def save_session() -> None:
         Order.objects.filter(pk=order).update(session=session["id"])

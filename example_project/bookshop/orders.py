@@ -42,6 +42,8 @@ def record_payment(pk: str | None, payment: str) -> None:
 
 @transaction.atomic
 def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None:
+    if session.get("mode") == "setup":  # It only saves a card.
+        return
     metadata = session["metadata"] or {}
     is_its_order = Q(pk=metadata.get("order")) | Q(session=session["id"])
     order = Order.objects.select_for_update().filter(is_its_order).first()
@@ -51,8 +53,13 @@ def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None
         return
     elif session["status"] == "complete":
         advance(order.pk, "failed" if has_failed else "processing")
-    elif session["status"] == "expired" and order.status == "open" and order.session == session["id"]:
-        advance(order.pk, "failed")
+    elif session["status"] == "expired":
+        fail_if_open(order.pk, session=session["id"])
+
+
+def fail_if_open(pk: str, *, session: str | None) -> None:
+    """Fail an order, unless a payment has begun or the customer has another session."""
+    Order.objects.filter(pk=pk, status="open", session=session).update(status="failed")
 
 
 @transaction.atomic
@@ -68,7 +75,7 @@ def record_invoice(invoice: dict[str, Any], lines: list[dict[str, Any]]) -> None
     if order is None:
         logger.error("The payment %s belongs to no order.", invoice["id"])
         return
-    paid_until = datetime.fromtimestamp(max(period_ends), timezone.get_default_timezone())
+    paid_until = datetime.fromtimestamp(max(period_ends), timezone.now().tzinfo)
     if order.paid_until is None or order.paid_until < paid_until:
         order.paid_until = paid_until
         order.save()

@@ -18,6 +18,8 @@ from . import books
 
 STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
 
+BANK_DEBITS = ["sepa_debit", "acss_debit", "au_becs_debit", "bacs_debit", "nz_bank_account", "us_bank_account"]
+
 
 @operation("marketplace.pay", systems=STRIPE.systems)
 def pay(op: Op, *, owner: int, amount: int, token: str) -> Answer:
@@ -62,7 +64,7 @@ def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
         **shared_params,
         "confirm": True,
         "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
-        "excluded_payment_method_types": ["sepa_debit"],  # It takes days.
+        "excluded_payment_method_types": BANK_DEBITS,  # They take days.
         "confirmation_token": token,
     }
     try:

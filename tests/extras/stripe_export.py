@@ -13,7 +13,9 @@ def reconcile(stand_in, *arguments):
         refunded = sum(each["amount"] for each in stand_in.all("refund", payment_intent=intent["id"]))
         status = "Refunded" if refunded == intent["amount"] else intent["status"]
         lines.append(f"{status},{intent['metadata']['idempotency_key']},,")
-    lines += [f"Paid,,{each['id']}," for each in stand_in.all("checkout.session", payment_status="paid")]
+    for session in stand_in.all("checkout.session", status="complete"):
+        status = "Paid" if session["payment_status"] == "paid" else "Pending"
+        lines.append(f"{status},,{session['id']},")
     lines += [f"Paid,,,{each['id']}" for each in stand_in.all("invoice")]
     with patch("sys.stdin", StringIO("\n".join(lines))):
         try:

@@ -352,6 +352,16 @@ def test_a_delete_without_an_answer_finishes(till, stand_in, fault, kind, method
     assert recover(minutes=5).data.items() >= {"id": name, **result}.items()
 
 
+def test_a_call_in_flight_finishes_after_a_deployment_adds_keep_trying(till):
+    def create_customer(op, **options):
+        return till.stripe.call(op, "add", till.stripe.client.v1.customers.create, {"email": "a@b.example"}, **options)
+
+    till.call = create_customer
+    till.fail("lost answer", kind="customer")
+    till.call = partial(create_customer, keep_trying=True)
+    assert recover(minutes=5).status == 201
+
+
 def test_canceling_an_unknown_subscription_is_declined_after_a_lost_answer(till):
     till.call = lambda op: till.stripe.call(op, "end", till.stripe.client.v1.subscriptions.cancel, "sub_unknown")
     till.fail("lost answer", kind="delete")

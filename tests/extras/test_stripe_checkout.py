@@ -100,10 +100,14 @@ def test_a_refused_session_is_logged_and_leads_to_the_page_of_the_failed_order(s
 @pytest.fixture
 def tabs(shop):
     """Two sessions of a shop whose order exists before the click."""
-    first = shop.start()
+    shop.start()
+    open_another_tab(shop)
+    return shop.stripe.all("checkout.session")
+
+
+def open_another_tab(shop):
     with patch.object(Order.objects, "create", return_value=Order.objects.get()):
         run_operation(shop.checkout.start_checkout, owner=shop.user.pk, product="book", site="http://testserver/")
-    return first, shop.stripe.all("checkout.session")[1]
 
 
 @pytest.mark.parametrize("paid", [0, 1])
@@ -118,11 +122,20 @@ def test_an_order_ships_once_whichever_of_its_sessions_is_paid(shop, tabs, caplo
     assert reconcile(shop.stripe, *BY_SESSION) == 0
 
 
-def test_an_expired_session_does_not_fail_an_order_whose_debit_is_pending(shop, tabs):
+def test_an_expired_or_refused_session_does_not_fail_an_order_whose_debit_is_pending(shop, tabs):
     shop.stripe.complete(tabs[0], "unpaid")
     shop.stripe.change(tabs[1], "expired", status="expired")
     shop.deliver()
+    shop.stripe.faults["session"] = ["saved 500"]
+    open_another_tab(shop)
     assert_order("processing", shipments=0)
+    assert reconcile(shop.stripe, *BY_SESSION) == 0
+
+
+def test_a_session_that_only_saves_a_card_pays_for_nothing(shop):
+    shop.stripe.complete(shop.start() | {"mode": "setup"}, "no_payment_required")
+    shop.deliver()
+    assert_order("open", shipments=0)
 
 
 def test_a_second_payment_for_an_order_is_reported(shop, tabs, caplog):

@@ -1,4 +1,11 @@
+from typing import Any
+
 from django.db import migrations, models
+
+
+def fill_paid_by(apps: Any, schema_editor: Any) -> None:
+    orders = apps.get_model("bookshop", "Order").objects.using(schema_editor.connection.alias)
+    orders.filter(status="paid", session__isnull=False).update(paid_by=models.F("session"))
 
 
 class Migration(migrations.Migration):
@@ -22,4 +29,5 @@ class Migration(migrations.Migration):
             name="session",
             field=models.CharField(help_text="The id of its latest session.", max_length=255, null=True, unique=True),
         ),
+        migrations.RunPython(fill_paid_by, migrations.RunPython.noop, hints={"model_name": "order"}),
     ]

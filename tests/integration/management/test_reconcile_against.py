@@ -247,7 +247,7 @@ def test_a_failed_row_agrees_with_a_decline_and_is_only_printed_beside_a_success
     failed = export(*[(key, "Failed") for key in (paid, declined, held, LOST)])
     assert unaccounted([failed], BY_KEY, BY_NAME) == {held: "in flight"}
     status, lines = reconcile(export((paid, "Failed")), BY_KEY)
-    assert (status, lines[2:4]) == (0, ["Accepted at first, and not paid in the end: 1 payment.", f"  {paid}"])
+    assert (status, lines[2:4]) == (0, ["Accepted here, but not paid: 1 payment.", f"  {paid}"])
     assert unaccounted([export((declined, "Refunded"))], BY_KEY) == {}
     paid_later = export((declined, "Failed"), (declined, "Paid"))
     assert unaccounted([paid_later], BY_KEY) == {declined: "sealed with 402"}
