@@ -139,11 +139,11 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     ),
     "portable: pause in a take": (Edit("storage/portable.py", "Q(sweep_after=None) | Q(sweep_after__lte=now),", ""),),
     "fairness of the sweeper": (
-        Edit("recovery/choosing.py", "lambda system: system.seconds_used", "lambda system: 0"),
+        Edit("recovery/choosing.py", "lambda system: system.seconds_ahead + system.seconds_used", "lambda system: 0"),
     ),
     "probe of msgspec": (Edit("core/fast_json.py", "_rewrite_with_msgspec(_PROBE) == expected.encode()", "True"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
-    "unknown status in an export": (Edit("management/export_charges.py", "in self._failed", '!= "paid"'),),
+    "unknown status in an export": (Edit("management/exports/charges.py", "in self._failed", '!= "paid"'),),
 }
 
 EXPECTED_IN = {

@@ -16,9 +16,9 @@ from ..conf import current, problems
 from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from . import settings, views
-from .causes import Cause, group_by_cause
 from .databases import check_database
 from .endpoints import check_endpoints
+from .grouping import MessageGroup, group_by_cause
 from .health import HEALTH, adjust_level
 from .ids import build_message, short_id
 from .names import check_vanished_names
@@ -54,7 +54,7 @@ def check_views(**_: Any) -> list[CheckMessage]:
     return [cause.summarize() for cause in find_view_faults()]
 
 
-def find_view_faults() -> list[Cause]:
+def find_view_faults() -> list[MessageGroup]:
     """Return what is wrong with the views of ROOT_URLCONF, with all names for each cause."""
     if problems():
         return []

@@ -23,7 +23,7 @@ from ..storage.layouts import is_flat
 from ..storage.mariadb import find_tables_without_transactions, refusal, write_nothing
 from ..storage.schema import is_missing
 from ..storage.transaction_state import time_limit
-from .causes import name_some
+from .grouping import name_some
 from .health import check_health
 from .ids import build_message, short_id
 from .layouts import check_citus, report_other_layout

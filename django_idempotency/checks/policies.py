@@ -14,7 +14,7 @@ from ..discovery.protections import resolve_policy
 from ..discovery.views import Protection
 from ..models import IdempotencyKey
 from ..scopes import written_to
-from .causes import name_some
+from .grouping import name_some
 from .ids import build_message
 
 Policies = Sequence[tuple[str, ResolvedPolicy]]

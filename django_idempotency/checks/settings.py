@@ -24,7 +24,7 @@ from ..http.responses import REPLAYED
 from ..models import IdempotencyKey
 from ..routers import KeyRouter
 from ..scopes import have_tenants_schemas, written_to
-from .causes import name_some
+from .grouping import name_some
 from .ids import build_message
 from .policies import Policies, alias_of, check_isolation
 

@@ -14,7 +14,6 @@ from typing import Any
 from uuid import UUID
 
 from django.db import Error as DatabaseFailure, IntegrityError, connections
-from django.db.models.functions import Now
 
 from ..core.errors import (
     BrokenTransaction,
@@ -41,6 +40,7 @@ from ..signals import report
 from ..storage import Store
 from ..storage.advisory_locks import LockKeeper
 from ..storage.connecting import connect_outside_transaction, repeat_if_broken
+from ..storage.dialects import Now
 from ..storage.errors import (
     find_first_failure,
     is_cut_short,

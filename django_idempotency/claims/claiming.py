@@ -16,7 +16,6 @@ from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
-from django.db.models.functions import Now
 from django.utils.module_loading import autodiscover_modules
 
 from ..conf import current
@@ -36,6 +35,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
 from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_connections
+from ..storage.dialects import Now
 from ..storage.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated

@@ -15,7 +15,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from ..checks import find_view_faults
-from ..checks.causes import Cause
+from ..checks.grouping import MessageGroup
 from ..checks.ids import short_id
 from ..conf import current
 from ..core.wording import number_of
@@ -60,7 +60,7 @@ def _document(endpoint: Endpoint) -> dict[str, Any]:
     }
 
 
-def _list_causes(causes: Sequence[Cause]) -> Iterator[str]:
+def _list_causes(causes: Sequence[MessageGroup]) -> Iterator[str]:
     for cause in causes:
         check = short_id(cause.message)
         if check not in ("W028", "W083"):  # These endpoints stand under "Not protected".

@@ -23,7 +23,8 @@ from django.utils.dateparse import parse_date, parse_datetime
 from ..core.wording import in_seconds, number_of, visible
 from ..monitoring import reconciling
 from ..monitoring.reconciling import Duplicates
-from . import reports, unaccounted
+from . import reports
+from .exports import comparing
 from .reports import Options, Output
 
 _SPAN = re.compile(r"(\d{1,5})([mhd])")
@@ -73,7 +74,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="N",
         help=f"how many of each kind are listed (default: {_DEFAULT_LIMIT}, or all with --against and --json)",
     )
-    unaccounted.add_arguments(parser)
+    comparing.add_arguments(parser)
 
 
 def _moment(text: str) -> datetime:
@@ -100,9 +101,9 @@ def run(output: Output, options: Options) -> None:
     if all(options.get(name) is None for name in ("against", "column", "step", "field")):
         _list_duplicates(output, options)
     elif options["json"] and options["limit"] is _DEFAULT_LIMIT:  # A program may act on each finding.
-        unaccounted.run(output, options, limit=None)
+        comparing.run(output, options, limit=None)
     else:
-        unaccounted.run(output, options, limit=_get_limit(options))
+        comparing.run(output, options, limit=_get_limit(options))
 
 
 def _get_limit(options: Options) -> int:

@@ -21,7 +21,7 @@ from ..core.states import IdempotencyMode, Record
 from ..internals.django.querysets import read_uncached
 from . import store_for
 from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
-from .backlog_indexes import CALL_INDEX, DUE_INDEX, IN_BACKLOG, POSTGRESQL_VALUES
+from .backlog_sql import choose_fragments
 from .base import NEVER, skip_unreadable
 from .dialects import DIALECTS, Now
 from .errors import sqlstate
@@ -280,50 +280,8 @@ def _read(alias: str, query: str, *, reverse: bool = False, **arguments: Any) ->
     statement = query.format(
         direction="DESC" if reverse else "ASC",
         turned_away_since=DIALECTS[connections[alias].vendor].turned_away_since.format("steps"),
-        **_choose_fragments(alias),
+        **choose_fragments(alias),
     )
     with connections[alias].cursor() as cursor:
         cursor.execute(statement, arguments)
         return list(cursor.fetchall())
-
-
-# --- what each database puts into them ---
-
-
-def _choose_fragments(alias: str) -> dict[str, str]:
-    vendor = connections[alias].vendor
-    if vendor == "mysql":
-        return _MYSQL
-    if vendor == "sqlite":
-        return _SQLITE
-    table = "idempotency_key_in_flight" if store_for(alias).partitioned else "idempotency_key"
-    return _POSTGRESQL | {"backlog": f"{table} WHERE {IN_BACKLOG}", "calls": table}
-
-
-_POSTGRESQL = POSTGRESQL_VALUES | {
-    "lease_end": "date_part('epoch', lease_expires_at)",
-}
-
-_MYSQL = {name: name for name in POSTGRESQL_VALUES} | {
-    "backlog": f"idempotency_key FORCE INDEX ({DUE_INDEX}) WHERE true",
-    "calls": f"idempotency_key FORCE INDEX ({CALL_INDEX})",
-    "lease_end": "timestampdiff(MICROSECOND, '1970-01-01', lease_expires_at) / 1e6",
-}
-
-_OF_OPEN_STEP = """(
-    SELECT json_extract(step.value, '$.{}') FROM json_each(steps) AS step
-    WHERE NOT json_extract(step.value, '$.done') ORDER BY step.key DESC LIMIT 1
-)"""
-_SECONDS = "(strftime('%%s', substr({0}, 1, 19)) + substr({0}, 20))"  # SQLite itself would round the fraction.
-_STALE_AT = f"{_SECONDS.format('lease_expires_at')} + coalesce(stale_after, 0)"
-_PAUSED_UNTIL = f"coalesce({_SECONDS.format('sweep_after')}, 0)"
-
-_SQLITE = {
-    "waits_for": f"coalesce('system:' || {_OF_OPEN_STEP.format('system')}, 'operation:' || operation, '')",
-    "is_paused": f"({_PAUSED_UNTIL} > {_STALE_AT})",
-    "due_at": f"max({_STALE_AT}, {_PAUSED_UNTIL})",
-    "call_key": _OF_OPEN_STEP.format("key"),
-    "backlog": f"idempotency_key WHERE {IN_BACKLOG}",
-    "calls": "idempotency_key",
-    "lease_end": _SECONDS.format("lease_expires_at"),
-}

@@ -43,8 +43,8 @@ def _read(editor: Any, query: str, *arguments: Any) -> list[Any]:
 
 # --- PostgreSQL: partial indexes on expressions, which a query has to repeat ---
 
-_OPEN_STEP = "jsonb_path_query_array(steps, '$[*] ? (@.done == false)') -> -1"
-_SYSTEM = f"coalesce('system:' || ({_OPEN_STEP} ->> 'system'), 'operation:' || operation, '')"
+OPEN_STEP = "jsonb_path_query_array(steps, '$[*] ? (@.done == false)') -> -1"
+_SYSTEM = f"coalesce('system:' || ({OPEN_STEP} ->> 'system'), 'operation:' || operation, '')"
 _STALE_AT = "date_part('epoch', timezone('UTC', lease_expires_at)) + coalesce(stale_after, 0)"
 _PAUSED_UNTIL = "date_part('epoch', timezone('UTC', sweep_after))"
 
@@ -52,7 +52,7 @@ POSTGRESQL_VALUES = {
     "waits_for": f'(left({_SYSTEM}, 190) COLLATE "C")',
     "is_paused": f"(CASE WHEN {_PAUSED_UNTIL} > {_STALE_AT} THEN 1 ELSE 0 END)",
     "due_at": f"(greatest({_STALE_AT}, {_PAUSED_UNTIL}))",
-    "call_key": f"""(({_OPEN_STEP} ->> 'key') COLLATE "C")""",
+    "call_key": f"""(({OPEN_STEP} ->> 'key') COLLATE "C")""",
 }
 
 POSTGRESQL_INDEXES = {

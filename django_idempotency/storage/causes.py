@@ -8,6 +8,7 @@ from django.db.models import Case, CharField, Func, Q, Value, When
 
 from ..core.causes import Cause, prefix_of
 from .ages import claims_in_flight, needs_review
+from .backlog_sql import SYSTEM_NAME
 from .dialects import Now
 
 if TYPE_CHECKING:
@@ -43,21 +44,6 @@ def system_of_claim() -> Func:
     return _System("steps", output_field=CharField())
 
 
-_SYSTEM = {
-    # It is nearly always the last step, which is several times faster to read.
-    "postgresql": """coalesce(CASE
-        WHEN %(expressions)s -> -1 ->> 'done' = 'false' THEN %(expressions)s -> -1 ->> 'system'
-        ELSE jsonb_path_query_array(%(expressions)s, '$[*] ? (@.done == false)') -> -1 ->> 'system'
-    END, '')""",
-    # The virtual column of backlog_indexes.
-    "mysql": "CASE WHEN left(waits_for, 7) = 'system:' THEN substr(waits_for, 8) ELSE '' END",
-    "sqlite": """coalesce((
-        SELECT json_extract(step.value, '$.system') FROM json_each(%(expressions)s) AS step
-        WHERE NOT json_extract(step.value, '$.done') ORDER BY step.key DESC LIMIT 1
-    ), '')""",
-}
-
-
 class _System(Func):
     def as_sql(self, compiler: Any, connection: Any, *_arguments: Any, **_context: Any) -> Any:
-        return super().as_sql(compiler, connection, template=_SYSTEM[connection.vendor])
+        return super().as_sql(compiler, connection, template=f"coalesce({SYSTEM_NAME[connection.vendor]}, '')")

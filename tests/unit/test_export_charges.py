@@ -2,8 +2,8 @@
 
 from io import StringIO
 
-from django_idempotency.management.export_charges import read_charges
-from django_idempotency.management.export_columns import Layout
+from django_idempotency.management.exports.charges import read_charges
+from django_idempotency.management.exports.columns import Layout
 
 
 def test_a_row_with_an_unknown_status_counts_as_a_charge():

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from django.db.models.functions import Now
 from django.http import HttpRequest
 
 from ...claims.claiming import KeyedRequest, database_for
@@ -15,6 +14,7 @@ from ...core.keys import record_id
 from ...core.policy import ResolvedPolicy
 from ...core.scope import build_scope, endpoint_of
 from ...models import IdempotencyKey
+from ...storage.dialects import Now
 from ...webhooks import WebhookScope
 from ..bodies import call_and_rewind
 

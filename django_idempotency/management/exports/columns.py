@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import IO
 
-from ..core.wording import visible
-from .export_files import SEPARATORS, Rows, UnreadableExport, read_rows
+from ...core.wording import visible
+from .files import SEPARATORS, Rows, UnreadableExport, read_rows
 
 Table = dict[int, list[str]]
 """A sample of the rows, by the number of their first line."""

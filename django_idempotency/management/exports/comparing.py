@@ -12,13 +12,13 @@ from django.core.management.base import CommandError
 from django.db import router
 from django.db.models import Field
 
-from ..monitoring import accounting
-from . import reports
-from .export_charges import Charges, read_charges
-from .export_columns import find_layout
-from .export_files import UnreadableExport, open_export
-from .export_findings import Findings
-from .reports import Options, Output
+from ...monitoring import accounting
+from .. import reports
+from ..reports import Options, Output
+from .charges import Charges, read_charges
+from .columns import find_layout
+from .files import UnreadableExport, open_export
+from .findings import Findings
 
 _UNKNOWN = "unknown"
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO
 
-from ..core.contexts import contextmanager
+from ...core.contexts import contextmanager
 
 Rows = Iterator[tuple[int, list[str]]]
 """The rows that are not empty, each with the number of its first line."""

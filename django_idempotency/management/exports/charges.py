@@ -6,9 +6,9 @@ import re
 from dataclasses import dataclass, field
 from typing import IO
 
-from ..monitoring.accounting import lower_uuid
-from .export_columns import STRIPE_HEADING, Layout, find_headings, get_cell
-from .export_files import Rows, UnreadableExport, read_rows
+from ...monitoring.accounting import lower_uuid
+from .columns import STRIPE_HEADING, Layout, find_headings, get_cell
+from .files import Rows, UnreadableExport, read_rows
 
 _TOTAL = re.compile(r"(grand )?totals?:?|sum:?", re.IGNORECASE)
 

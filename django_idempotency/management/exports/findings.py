@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ..core.wording import number_of, visible
-from .export_charges import Charges
+from ...core.wording import number_of, visible
+from .charges import Charges
 
 _DOUBLE_CHARGE = "possible double charge"
 _NO_VALUE = "no key or reference"

@@ -12,7 +12,7 @@ _NAMES_SHOWN = 3
 
 
 @dataclass
-class Cause:
+class MessageGroup:
     """A message, and the names of all views or endpoints that it is about."""
 
     message: CheckMessage
@@ -28,11 +28,11 @@ class Cause:
         return summary
 
 
-def group_by_cause(messages: Iterable[CheckMessage]) -> list[Cause]:
+def group_by_cause(messages: Iterable[CheckMessage]) -> list[MessageGroup]:
     """Group the messages that differ only in ``obj``. So a check must not name its view in the text."""
-    causes: dict[object, Cause] = {}
+    causes: dict[object, MessageGroup] = {}
     for message in messages:
-        cause = causes.setdefault((message.id, message.msg, message.hint), Cause(message))
+        cause = causes.setdefault((message.id, message.msg, message.hint), MessageGroup(message))
         if message.obj is not None and message.obj not in cause.names:
             cause.names.append(message.obj)
     return list(causes.values())
