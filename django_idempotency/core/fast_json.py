@@ -6,20 +6,25 @@ writes the same bytes as Python's ``json``.
 
 from __future__ import annotations
 
+import gc
 import json
 import logging
+import re
 from functools import cache
 
 from .json_numbers import has_only_plain_numbers
-from .nesting import is_too_deep
 
 logger = logging.getLogger("django_idempotency")
 
 _MAX_DEPTH = 100
 """The two libraries run out of stack at different depths, both far beyond this one."""
 
+_SAMPLE = 4096
+"""So many bytes decide which way is faster. The result is the same."""
+
 _PROBE = r"""{
     "numbers": [0, -0, 0.0, -0.0, 1.50, 100.0, 0.0001, 0.1, 19.99, 99999999999999.9, -9999999999999999],
+    "long": [9007199254740993, 18446744073709551616, 19933688932870350000, -9223372036854775809, 0.30000000000000004],
     "texts": ["\u0000\u001F\b\t\n\f\r\"\\\/<>&'", "\u007f\u0080é\u2028\uFEFF\uD83D\uDE00"],
     "names": {"\ud83d\ude00": 1, "\uffff": 2, "é": 3, "a\u0000": 4, "a": 5, "B": 6, "9": 7, "10": 8, "\n": 9, "": 0},
     "others": [true, false, null, [], {}, [{"b": 1, "a": 2}]]
@@ -33,10 +38,6 @@ def rewrite(raw: bytes) -> bytes | None:
         return None
     if _has_much_to_escape(raw):
         return None  # json is faster at that.
-    if not has_only_plain_numbers(raw):
-        return None
-    if is_too_deep([raw], limit=_MAX_DEPTH):
-        return None
     return _rewrite_with_msgspec(raw)
 
 
@@ -59,34 +60,64 @@ def is_available() -> bool:
 
 
 def _has_much_to_escape(raw: bytes) -> bool:
-    """Return whether more than a quarter of the bytes stand for characters beyond ASCII."""
-    if raw.isascii() and b"\\" not in raw:  # Both are much faster than counting.
-        return False
-    in_utf8 = len(raw) - len(raw.decode("ascii", "ignore"))
-    in_escapes = raw.count(rb"\u") * len(rb"\u0000")
-    return in_utf8 + in_escapes > len(raw) / 4
+    """Return whether more than a quarter of the first bytes stand for characters beyond ASCII."""
+    sample = raw[:_SAMPLE]
+    in_utf8 = len(sample) - len(sample.decode("ascii", "ignore"))
+    in_escapes = sample.count(rb"\u") * len(rb"\u0000")
+    return in_utf8 + in_escapes > len(sample) / 4
 
 
 def _rewrite_with_msgspec(raw: bytes) -> bytes | None:
     import msgspec
 
+    # With many floats, one search of the text is faster than a call for each.
+    has_many_floats = raw[:_SAMPLE].count(b".") > _SAMPLE / 64
+    float_hook = None if has_many_floats and has_only_plain_numbers(raw) else _read_float
     try:
-        value = msgspec.json.decode(raw)
+        value = msgspec.json.Decoder(float_hook=float_hook).decode(raw)
         text = msgspec.json.encode(value, order="sorted")
     except Exception:  # noqa: BLE001 - json decides what is valid. It also reads NaN, and half a surrogate pair.
+        return None
+    if _is_too_deep(value):
         return None
     return _escape_like_json(text)
 
 
+def _read_float(lexeme: str) -> float:
+    """:raises ValueError: a float may round this number, or the libraries would spell its exponent differently."""
+    value = float(lexeme)
+    is_exact = len(lexeme) <= 16 or repr(value) == lexeme
+    has_no_exponent = 1e-4 <= abs(value) < 1e16
+    if is_exact and has_no_exponent:
+        return value
+    if not lexeme.strip("-0."):  # It is zero.
+        return value
+    raise ValueError("json has to read this number")
+
+
+def _is_too_deep(value: object) -> bool:
+    level = [value]
+    for _ in range(_MAX_DEPTH):
+        level = gc.get_referents(*level)  # all items of these lists and dictionaries, without a loop in Python
+        if not level:
+            return False
+    return True
+
+
 def _escape_like_json(text: bytes) -> bytes:
     """Escape the characters above ``~``, which msgspec writes as they are."""
+    text = text.replace(b"\x7f", rb"\u007f")
     if text.isascii():
-        return text.replace(b"\x7f", rb"\u007f")
-    # Writing the whole text as one string is much faster than a call for each word.
-    as_string = json.dumps(text.decode()).encode()
-    # That has also added outer quotes, and a backslash before each quote and backslash.
-    escaped = as_string[1:-1]
-    escaped = escaped.replace(rb"\"", b'"')
-    if b"\\" in text:
-        escaped = escaped.replace(rb"\\", b"\\")
-    return escaped
+        return text
+    # Hide the escaped backslashes, so that none is taken for the start of an escape. JSON has no NUL bytes.
+    text = re.sub(rb"\\\\", b"\0", text)
+    # Python's own escapes are fast. They look like \xfc, \u738b and \U0001f382, of which JSON has only the second.
+    text = text.decode().encode("ascii", "backslashreplace")
+    text = rb"\u00".join(re.split(rb"\\x", text))
+    text = re.sub(rb"\\U(.{8})", _write_surrogate_pair, text)
+    return text.replace(b"\0", rb"\\")
+
+
+def _write_surrogate_pair(escape: re.Match[bytes]) -> bytes:
+    high, low = divmod(int(escape[1], 16) - 0x10000, 0x400)
+    return rb"\u%04x\u%04x" % (0xD800 + high, 0xDC00 + low)

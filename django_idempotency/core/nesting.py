@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from itertools import accumulate
 
 MAX_DEPTH = 750
 """Python allows 1000 calls inside each other by default, of which the server and the middleware need some."""
 
+_ESCAPED_QUOTE_OR_BACKSLASH = re.compile(rb'\\["\\]')
 _STEPS = {ord("["): 1, ord("]"): -1}
 _AS_SQUARE_BRACKETS = bytes.maketrans(b"{}", b"[]")
 _OTHER_BYTES = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 
 
-def is_too_deep(chunks: Iterable[bytes], limit: int = MAX_DEPTH) -> bool:
-    """Return whether JSON in UTF-8 has more than ``limit`` levels."""
+def is_too_deep(chunks: Iterable[bytes]) -> bool:
+    """Return whether JSON in UTF-8 has more than ``MAX_DEPTH`` levels."""
     depth = 0
     is_in_string = False
     open_escape = b""  # a backslash at the end of the previous chunk
     for chunk in chunks:
         unescaped = open_escape + chunk
         if b"\\" in unescaped:
-            unescaped = unescaped.replace(b"\\\\", b"").replace(b'\\"', b"")
+            unescaped = _ESCAPED_QUOTE_OR_BACKSLASH.sub(b"", unescaped)
         open_escape = b"\\" if unescaped.endswith(b"\\") else b""
 
         brackets_and_quotes = unescaped.translate(_AS_SQUARE_BRACKETS, _OTHER_BYTES)
@@ -35,7 +37,7 @@ def is_too_deep(chunks: Iterable[bytes], limit: int = MAX_DEPTH) -> bool:
         brackets = brackets.replace(b"][", b"")
         steps = map(_STEPS.__getitem__, brackets)
         depths = list(accumulate(steps, initial=depth))
-        if max(depths) > limit:
+        if max(depths) > MAX_DEPTH:
             return True
         depth = depths[-1]
         quotes = len(parts) - 1

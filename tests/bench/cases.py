@@ -10,6 +10,14 @@ from functools import cache
 WITH_LARGE_ANSWER = "large"
 """The reference of a payment that the view answers with 1 MB."""
 
+_NAMES = ("Anna Müller", "John Smith", "José García", "Mary O'Brien", "Piet de Vries", "Sara Rossi", "王芳", "Ali Khan")
+_NOTES = (
+    "Replaces parcel {} from last week.",
+    "Hauptstraße 5\n2nd floor\nPlease ring twice",
+    'Write "Happy birthday" on the card 🎂',
+    "Leave it with a neighbour.\r\nThanks!",
+)
+
 
 @dataclass(frozen=True)
 class Case:
@@ -36,14 +44,19 @@ LARGE_REPLAY = Case("1 MB replay", 2, replay=True, reference=WITH_LARGE_ANSWER)
 
 @cache
 def lines(size: int) -> list[dict[str, object]]:
-    """About ``size`` bytes of JSON as APIs have it: names that repeat, values that do not."""
+    """About ``size`` bytes of JSON as clients send it: names that repeat, values that do not, and people's text."""
     dice = random.Random(1)
     made: list[dict[str, object]] = []
     while size > 0:
-        made.append({"sku": dice.randbytes(8).hex(), "count": dice.randrange(100), "price": dice.randrange(9999) / 100})
-        size -= len(_compact(made[-1])) + 1
+        line = {"sku": dice.randbytes(8).hex(), "count": dice.randrange(100), "price": dice.randrange(9999) / 100}
+        line["recipient"] = dice.choice(_NAMES)
+        line["ordered_at"] = f"2026-11-{dice.randrange(10, 30)}T09:{dice.randrange(10, 60)}:00Z"
+        if dice.random() < 0.2:
+            line["note"] = dice.choice(_NOTES).format(dice.randrange(10**21, 10**22))
+        made.append(line)
+        size -= len(_compact(line)) + 1
     return made
 
 
 def _compact(data: object) -> bytes:
-    return json.dumps(data, separators=(",", ":")).encode()
+    return json.dumps(data, separators=(",", ":"), ensure_ascii=False).encode()

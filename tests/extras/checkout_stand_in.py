@@ -35,7 +35,12 @@ class CheckoutStandIn(StandIn):
         parent = {"type": "subscription_details", "subscription_details": {"metadata": self.subscription_metadata}}
         customer = self.add("customer", {"metadata": {}})
         invoice = self.add("invoice", {}, billing_reason=billing_reason, parent=parent, customer=customer["id"])
-        self.change(invoice, "paid", status="paid", lines={"data": self.lines[:10], "has_more": len(lines) > 10})
+        self.change(
+            invoice,
+            "paid",
+            status="paid",
+            lines={"object": "list", "data": self.lines[:10], "has_more": len(lines) > 10},
+        )
         return invoice
 
     def create_payment_intent(self, params):

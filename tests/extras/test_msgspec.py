@@ -21,7 +21,7 @@ NUMBERS = (
 CHARACTERS = (
     *"abB19 :/[{~u\x7f\x80éяю漢字\u2028\ud7ff\ue000\ufeff\uffff\U00010000\U0001f600\U0010ffff",
     *(r"\"", r"\\", r"\/", r"\b", r"\f", r"\n", r"\r", r"\t", r"\u0000", r"\u001F", r"\u0022", r"\u005c", r"\u0061"),
-    *(r"\u007F", r"\u00E9", r"\\u00e9", r"\uffff", r"\uD83D\ude00"),
+    *(r"\u007F", r"\u00E9", r"\\u00e9", r"\\xfc", r"\\U0001f600", r"\uffff", r"\uD83D\ude00"),
 )
 DAMAGE = (
     *(bytes([byte]) for byte in b'\0\t\n\v\f\x1f\x7f\x80\xff"\\,:.-+0eE[]{}/'),
@@ -94,6 +94,8 @@ def test_random_texts_have_the_same_fingerprint_with_and_without_msgspec(write, 
         raw = write(chance).encode()
         if chance.random() < 0.3:
             raw = damage(chance, raw)
+        if chance.random() < 0.3:  # Many floats are checked in another way.
+            raw = b"[" + b"1.5," * 100 + raw + b"]"
         raw = enlarge(raw)
         assert_workers_agree(raw)
         expected = text_or_none(lambda raw: canonical_json(parse_exactly(raw)), raw)
@@ -160,6 +162,14 @@ def test_msgspec_alone_reads_a_large_body_with_prices_times_and_ids():
     assert fast_json.is_available()
     with patch("json.JSONDecoder.decode", side_effect=AssertionError):
         assert canonicalize(enlarge(ORDER)) == expected
+
+
+@pytest.mark.parametrize(
+    "value", ["Parcel 9400111899223197428490, for Müller\n🎂", 9400111899223197428490, 0.1 + 0.2], ids=ascii
+)
+def test_msgspec_reads_tracking_numbers_and_computed_floats(value):
+    document = {"price": 19.9, "discount": 0.0, "value": value}
+    assert fast_json.rewrite(enlarge(json.dumps(document).encode())) == canonical_json(document)
 
 
 def test_a_large_body_needs_no_msgspec(monkeypatch, caplog):
