@@ -284,11 +284,9 @@ class TransactionalClaim(Claim):
         # If the server refuses a COMMIT, it logs the whole message. A body that needs a codec must not be in the log.
         may_be_logged = self.policy.body_codec is None
         ends_all = len(self.transactions.blocks) == 1 and self.block.outermost
-        if (
-            not (may_be_logged and ends_all)
-            or isinstance(self.block.savepoint, NestedSavepoint)
-            or is_armed("after_seal")
-        ):
+        if not may_be_logged or not ends_all:
+            return False
+        if isinstance(self.block.savepoint, NestedSavepoint) or is_armed("after_seal"):
             return False
         retention = self.policy.retention.total_seconds()
         lease = self.row.lease
@@ -351,10 +349,10 @@ class AtomicClaim(TransactionalClaim):
         first = self.transactions.prepare_claim(self.block)
         savepoint = savepoint_on(self.connection)
         if self.block.outermost:
-            silence = self.row.silence
-            self.silence_limit = (
-                SilenceLimit(self.row.lease, _LEASE_OPTION) if silence is None else SilenceLimit(silence)
-            )
+            if self.row.silence is None:
+                self.silence_limit = SilenceLimit(self.row.lease, _LEASE_OPTION)
+            else:
+                self.silence_limit = SilenceLimit(self.row.silence)
         answer = self.store.claim(
             self.row, watch_transaction=self.block.outermost, first=first, then=savepoint.statement
         )

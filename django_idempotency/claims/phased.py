@@ -12,6 +12,7 @@ from uuid import UUID, uuid5
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..awaiting import awaited
 from ..core.causes import Reason
@@ -70,6 +71,11 @@ def token_after_answer(owner_token: UUID) -> UUID:
     The old token cannot overwrite that answer, and the owner can tell by the new one that nobody else has the key.
     """
     return uuid5(owner_token, "answered")
+
+
+def _was_replaced(driver: object, connection: BaseDatabaseWrapper) -> bool:
+    """Return whether Django has closed or replaced this connection of the driver."""
+    return driver is not None and driver is not connection.connection
 
 
 class PhasedClaim(CommittedClaim):
@@ -213,7 +219,8 @@ class PhasedClaim(CommittedClaim):
             )
         self.origin = None
         hooks: list[Any] = []
-        driver, has_closed_it = connection.connection, False
+        driver = connection.connection
+        has_closed_it = False
         nesting = db.read_nesting(connection)
         try:
             atomic = transaction.atomic(using=connection.alias, durable=True)
@@ -249,13 +256,13 @@ class PhasedClaim(CommittedClaim):
             if not isinstance(error, Exception):
                 raise
             if not self._has_committed(error, is_recorded):
-                self.health.connection_lost |= driver not in (None, connection.connection) and not has_closed_it
+                self.health.connection_lost |= _was_replaced(driver, connection) and not has_closed_it
                 raise
             logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
             run_dropped_hooks(hooks)
         finally:
             self.send_postponed_unlocks()  # The operation may catch the error, and go on with a slow call.
-            self._has_lost_connection |= driver not in (None, connection.connection)
+            self._has_lost_connection |= _was_replaced(driver, connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
         """Return ``True`` if only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
@@ -308,7 +315,8 @@ class PhasedClaim(CommittedClaim):
         logger.info("%s goes on with the answer that has come from outside.", self.row.id)
         self.stop_renewal()
         self.row = replace(self.row, owner_token=record.owner_token)
-        self.progress, self.doubt, self.ended = record.progress, None, None
+        self.progress = record.progress
+        self.doubt = self.ended = None
         self.start_renewal()
         return record.progress.step(call.name)
 
@@ -335,7 +343,7 @@ class PhasedClaim(CommittedClaim):
         driver = connection.connection
         # The connection may have broken during a long call, and the answer of the other system must not be lost.
         advanced = repeat_if_broken(connection, lambda: self._advance(progress, self.row.lease, self._stale_after))
-        self._has_lost_connection |= driver not in (None, connection.connection)
+        self._has_lost_connection |= _was_replaced(driver, connection)
         if not advanced:
             logger.warning(
                 "%s was taken over, or the database has lost a commit; this attempt at %s stops.",
@@ -368,7 +376,8 @@ class PhasedClaim(CommittedClaim):
         record = self.look_up(error)
         if record is None:
             return
-        progress = self.progress.with_phases_lost(after=len(record.progress.steps) if record.progress else 0)
+        stored_steps = len(record.progress.steps) if record.progress else 0
+        progress = self.progress.with_phases_lost(after=stored_steps)
         if progress.lost_phases:
             self.progress = progress
             self._write(progress)
@@ -439,7 +448,8 @@ class PhasedClaim(CommittedClaim):
             self.sealed = self.policy.unpack(record.response)
         else:
             error = self.review_if_cut_off(error, record.attempts) or error
-            raise OutcomeUnknown(retry_after=max(1.0, self._hold_unfinished(record, error))) from error
+            wait = self._hold_unfinished(record, error)
+            raise OutcomeUnknown(retry_after=max(1.0, wait)) from error
 
     def _hold_unfinished(self, record: Record, error: BaseException | None) -> float:
         """Hold the key of an operation that has begun. Return the seconds after which a retry can go on."""

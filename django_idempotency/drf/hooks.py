@@ -81,10 +81,13 @@ def read_view_content(
     # A retry may ask for another format or version of the response. If the view does not choose them by the URL, an
     # argument named "format" or "version" means something else, and is compared.
     scheme = getattr(request, "versioning_scheme", None)  # An initial() without super() has not set it.
-    scheme = scheme if getattr(scheme, "allowed_versions", None) else None
-    suffix, override = _find_format(view, request)
-    in_path = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
-    in_query = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
+    if not getattr(scheme, "allowed_versions", None):
+        scheme = None
+    format_argument, format_parameter = _find_format(view, request)
+    version_argument = scheme.version_param if isinstance(scheme, URLPathVersioning) else None
+    version_parameter = scheme.version_param if isinstance(scheme, QueryParameterVersioning) else None
+    version = request.version if isinstance(scheme, NamespaceVersioning) else view.kwargs.get(version_argument)
+    suffix = view.kwargs.get(format_argument)
     return read_content(
         django_request(request),
         user,
@@ -92,10 +95,10 @@ def read_view_content(
         view.kwargs,
         policy,
         view_request=request,
-        skip_arguments=(suffix, in_path),
-        skip_parameters=(override, in_query),
-        suffix=f".{view.kwargs[suffix]}" if view.kwargs.get(suffix) else None,
-        version=request.version if isinstance(scheme, NamespaceVersioning) else view.kwargs.get(in_path),
+        skip_arguments=(format_argument, version_argument),
+        skip_parameters=(format_parameter, version_parameter),
+        suffix=f".{suffix}" if suffix else None,
+        version=version,
     )
 
 
@@ -112,9 +115,11 @@ def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]
     )
     renderer = getattr(request, "accepted_renderer", None) if is_usual else None
     chosen = getattr(renderer, "format", None)
-    if suffix:
-        return argument if suffix == chosen else None, None
-    return None, parameter if asked == chosen else None
+    if suffix and suffix == chosen:
+        return argument, None
+    if not suffix and asked == chosen:
+        return None, parameter
+    return None, None
 
 
 def overrides(cls: type, name: str) -> bool:

@@ -54,9 +54,10 @@ def problem_response(error: errors.IdempotencyError, *, html: bool = False) -> H
         "title": error.title,
         "status": status,
         "detail": error.detail,
-        **({"instance": error.record_id.urn} if error.record_id else {}),
-        **error.members,
     }
+    if error.record_id:
+        document["instance"] = error.record_id.urn
+    document.update(error.members)
     if html:
         response = HttpResponse(_render_page(error), status=status, content_type="text/html; charset=utf-8")
     else:
@@ -88,12 +89,15 @@ def _render_page(error: errors.IdempotencyError) -> str:
     except Exception:
         logger.exception("%s cannot be rendered. The refusal has a plain page instead.", _TEMPLATE)
     reference = f"<p>Reference: {error.record_id}</p>" if error.record_id else ""
-    language = "en" if title == error.title else pgettext("the language of this translation", "en")
-    cause = f"<p><small>For developers: {escape(error.title)}. {escape(error.detail)}</small></p>"
+    language = "en"
+    cause = ""
+    if title != error.title:  # The advice is translated, and hides what a developer needs.
+        language = pgettext("the language of this translation", "en")
+        cause = f"<p><small>For developers: {escape(error.title)}. {escape(error.detail)}</small></p>"
     return (
         f'<!doctype html><html lang="{language}"><meta name="viewport" content="width=device-width">'
         f'<meta name="color-scheme" content="light dark"><title>{escape(title)}</title>'
-        f"<h1>{escape(title)}</h1><p>{escape(text)}</p>{reference}{cause if title != error.title else ''}"
+        f"<h1>{escape(title)}</h1><p>{escape(text)}</p>{reference}{cause}"
     )
 
 

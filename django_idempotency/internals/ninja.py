@@ -55,7 +55,7 @@ def is_of_controller(function: Any) -> bool:
 
 
 def parameter_names(operation: Operation) -> set[str]:
-    """Return them in small letters, also those in a Schema, which the signature does not show."""
+    """Return the names in lower case, also those in a Schema, which the signature does not show."""
     return {name.lower() for model in operation.models for name in getattr(model, "__ninja_flatten_map__", ())}
 
 
@@ -63,7 +63,8 @@ def operations_in(layers: Iterable[Any]) -> Iterator[Operation]:
     """Yield the operations behind the layers of a view. The function in the URLconf has them only in its closure."""
     for layer in layers:
         for value in closure_of(layer).values():
-            yield from value.operations if issubclass(type(value), PathView) else ()
+            if issubclass(type(value), PathView):
+                yield from value.operations
 
 
 def authenticates(operation: Operation) -> bool:

@@ -43,7 +43,9 @@ def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: Fals
         copies = _take_copies(alias, name, limit=1)
         if not copies:
             continue
-        if send_within(BATCH_SECONDS, [copies[0].require_short_queue]) == [None]:
+        errors = send_within(BATCH_SECONDS, [copies[0].require_short_queue])
+        is_queue_short = errors == [None]
+        if is_queue_short:
             # Not all: a worker holds messages with a countdown in its memory, where the broker does not count them.
             copies += _take_copies(alias, name, limit=staged_tasks.BATCH - 1)
         sent += _send(alias, copies)

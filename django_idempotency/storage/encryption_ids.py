@@ -37,7 +37,9 @@ def needed_by_records(records: QuerySet[IdempotencyKey]) -> Iterator[bytes]:
 def needed_by_staged_tasks(alias: str) -> Iterator[bytes]:
     if is_readable(alias):
         starts = StagedTask.objects.using(alias).values_list(_first_bytes("message", KEY_ID_END), flat=True)
-        yield from filter(None, (read_key_id(bytes(start or b"")) for start in starts.distinct()))
+        for start in starts.distinct():
+            if key_id := read_key_id(bytes(start or b"")):
+                yield key_id
 
 
 def _first_bytes(column: str, size: int) -> Substr:

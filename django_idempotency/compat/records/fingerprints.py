@@ -61,8 +61,12 @@ def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
     arguments = getattr(getattr(request, "resolver_match", None), "kwargs", {})
     for name, text in content.url_kwargs.items():
         # It compared no path, site, schema or database, and no positional arguments of the REST framework.
-        if not name.startswith("the ") and not (name.isdecimal() and hasattr(request, "parsers")):
-            yield name, as_text(arguments[name]) if isinstance(arguments.get(name), dict | list) else text
+        if name.startswith("the ") or (name.isdecimal() and hasattr(request, "parsers")):
+            continue
+        if isinstance(arguments.get(name), dict | list):
+            yield name, as_text(arguments[name])
+        else:
+            yield name, text
 
 
 def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:  # noqa: PLR0911 - one for each kind
@@ -88,11 +92,13 @@ def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]: 
 
 def _read_upload(data: Any, files: Any, rules: FingerprintRules) -> list[Any]:
     uploads = {id(upload) for _, upload in _pairs(files)}  # The REST framework has them in its data too.
-    fields = [
-        (name, value if isinstance(value, str) else f"\0{json.dumps(_plain(value), sort_keys=True)}")
-        for name, value in _pairs(data)
-        if not uploads.issuperset(map(id, value if isinstance(value, list) and value else [value]))
-    ]
+    fields = []
+    for name, value in _pairs(data):
+        parts = value if isinstance(value, list) and value else [value]
+        if all(id(part) in uploads for part in parts):
+            continue
+        text = value if isinstance(value, str) else f"\0{json.dumps(_plain(value), sort_keys=True)}"
+        fields.append((name, text))
     described = [
         (name, [file.name or "", _without_parameters(file.content_type), file.size, digest_stream(file)])
         for name, file in _pairs(files)

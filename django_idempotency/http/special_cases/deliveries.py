@@ -21,7 +21,9 @@ from ..bodies import call_and_rewind
 
 def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:
     """Return the request without its payload, in the scope that has its record."""
-    keyed = replace(keyed, content=keyed.content.without_payload(), equivalents=partial(_as_formerly, keyed.content))
+    keyed = replace(
+        keyed, content=keyed.content.without_payload(), equivalents=partial(_list_former_contents, keyed.content)
+    )
     if not (isinstance(policy.scope, WebhookScope) and policy.scope.hook):
         return keyed
     # Up to format 2, all hooks of a provider shared a scope.
@@ -38,7 +40,7 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
     return keyed
 
 
-def _as_formerly(whole: Content) -> Iterator[Content]:
+def _list_former_contents(whole: Content) -> Iterator[Content]:
     from ...compat.records.deliveries import contents_of_recipes
 
     return contents_of_recipes(whole)
