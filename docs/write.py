@@ -284,6 +284,7 @@ def _signature(name: str, target: Any) -> str:
         given = [each for each in given if each.name != "self"]
         arguments = str(signature(target).replace(parameters=given, return_annotation=Parameter.empty))
         arguments = arguments.replace("datetime.timedelta", "timedelta")
+        arguments = arguments.replace("=Ellipsis", "=...").replace("=<factory>", "={}")
     return f"**`{name}{arguments}`**"
 
 

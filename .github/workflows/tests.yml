@@ -57,7 +57,10 @@ jobs:
           fetch-depth: 0 # The upgrade test and the check of the API take releases from git.
       # The checkout belongs to the user of the runner, and the container runs as root.
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/fetch-conformance /tmp/conformance
       - run: .ci/run ${{ matrix.part }}
+        env:
+          CONFORMANCE_DATA: /tmp/conformance
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v4
         with:

@@ -16,7 +16,7 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.headers import RAISED
 from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.states import RecordedResponse
-from ..recovery.display import ON_SCREEN, find_state, format_time
+from ..recovery.display import find_state, format_time
 from .base import sees_all_databases
 from .contents import response_of
 
@@ -153,7 +153,7 @@ def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
 
 def _find_later_events(key: Any) -> Iterator[tuple[datetime, str]]:
     if key.held_at is not None:
-        yield key.held_at, f"{str(ON_SCREEN['held']).capitalize()}: {key.held_reason}"
+        yield key.held_at, _("Outcome unknown from here on. Latest reason: %s") % key.held_reason
     yield from _find_decisions([key.pk])
     if key.sealed_at is not None:
         yield key.sealed_at, _("Answered with %s") % describe_status(key.response_status)

@@ -6,10 +6,12 @@ writes the same bytes as Python's ``json``.
 
 from __future__ import annotations
 
+import codecs
 import gc
 import json
 import logging
 import re
+from collections.abc import Iterator
 from functools import cache
 
 from .json_numbers import has_only_plain_numbers
@@ -18,6 +20,8 @@ logger = logging.getLogger("django_idempotency")
 
 _MAX_DEPTH = 100
 """The two libraries run out of stack at different depths, both far beyond this one."""
+
+_CHUNK = 8192
 
 _SAMPLE = 4096
 """So many bytes decide which way is faster. The result is the same."""
@@ -80,6 +84,7 @@ def _rewrite_with_msgspec(raw: bytes) -> bytes | None:
         return None
     if _is_too_deep(value):
         return None
+    del value  # It takes several times the memory of the text.
     return _escape_like_json(text)
 
 
@@ -112,10 +117,16 @@ def _escape_like_json(text: bytes) -> bytes:
     # Hide the escaped backslashes, so that none is taken for the start of an escape. JSON has no NUL bytes.
     text = re.sub(rb"\\\\", b"\0", text)
     # Python's own escapes are fast. They look like \xfc, \u738b and \U0001f382, of which JSON has only the second.
-    text = text.decode().encode("ascii", "backslashreplace")
+    text = b"".join(chunk.encode("ascii", "backslashreplace") for chunk in _decode_in_chunks(text))
     text = rb"\u00".join(re.split(rb"\\x", text))
     text = re.sub(rb"\\U(.{8})", _write_surrogate_pair, text)
     return text.replace(b"\0", rb"\\")
+
+
+def _decode_in_chunks(text: bytes) -> Iterator[str]:
+    """As one string, a single emoji would make each character take four bytes."""
+    chunks = (text[start : start + _CHUNK] for start in range(0, len(text), _CHUNK))
+    return codecs.iterdecode(chunks, "utf-8")
 
 
 def _write_surrogate_pair(escape: re.Match[bytes]) -> bytes:

@@ -37,8 +37,8 @@ class OutcomeRules:
     """Decides whether a response is recorded (SEAL) or releases the key (RELEASE).
 
     The rules are tried in the order of the arguments, and the first one that applies wins. If no rule applies,
-    :data:`RELEASED_STATUSES`, every 5xx and a 4xx with ``Retry-After`` release the key, and all other responses are
-    recorded.
+    refusals that a retry may overcome release the key, such as 400, 403, every 5xx and a 4xx with ``Retry-After``.
+    All other responses are recorded.
 
     If an exception has a status of its own, that status counts, and not the one that the project's exception handler
     returns. So a validation error remains one if it is sent as 422.

@@ -68,7 +68,7 @@ class Hooks(_Base):
         return problem_response(error, html=getattr(renderer, "media_type", None) == "text/html")
 
     def idempotent_transaction_began(self, request: Request) -> None:
-        """Repeat what authentication set by ``SET LOCAL``.
+        """Repeat what authentication set by ``SET LOCAL``, in each transaction of a LEASED or PHASED request.
 
         In LEASED mode, the effect has a transaction of its own. In PHASED mode, each phase of an operation has one, and
         this is called in all of them. A sweeper does not call it.

@@ -108,7 +108,9 @@ def _summarize(report: PruneReport) -> str:
         f"{number_of(each.rows, 'row')} {_in_words(each.outcome)}" for each in report.pruned if not each.partition
     ]
     if report.in_use:
-        facts.append(f"{len(report.in_use)} in use, the first until {format_utc(min(report.in_use))}")
+        facts.append(
+            f"{number_of(len(report.in_use), 'partition')} in use, the first until {format_utc(min(report.in_use))}"
+        )
     if report.note:
         facts.append(report.note)
     if report.error:

@@ -2,6 +2,9 @@
 
 A project may choose a tenant with ``SET`` before the claim, and ``RESET`` it after the handler. Releasing the key rolls
 back the transaction, and PostgreSQL undoes the ``RESET`` with it. The connection would then keep the tenant.
+
+``RESET``, ``SET ... TO DEFAULT`` and a ``SET`` or ``set_config()`` to an empty value are repeated. After any other
+``SET``, such as ``SET search_path TO public``, the connection is closed at the end of the request instead.
 """
 
 from __future__ import annotations

@@ -326,7 +326,7 @@ class TestStory:
             "Done here: reserve",
             "Done here, and lost by the database: debit",
             "(authorise, sent 3 times): no answer",
-            "Outcome unknown: nobody knows",
+            "Outcome unknown from here on. Latest reason: nobody knows",
         )
         places = [page.index(event) for event in events]
         assert places == sorted(places)

@@ -1,0 +1,35 @@
+"""The picture of the admin in the README. ``IDEMPOTENCY_SCREENSHOTS=1`` takes it anew."""
+
+import os
+from datetime import timedelta
+
+import pytest
+from django.utils import timezone
+
+from django_idempotency.core.causes import Cause, Reason
+from django_idempotency.storage.ages import claims_in_flight
+from tests.support.reviews import in_review
+
+from .conftest import PAY, REFUND
+from .test_dashboard import PAGE, SCREENSHOTS, size_of_png
+
+
+@pytest.fixture(scope="module")
+def outage(filled):
+    claims_in_flight("default").filter(lease_expires_at__lt=timezone.now()).delete()
+    reason = Reason("the call 'refund' got no answer, and may not be sent again", Cause.CANNOT_RESEND)
+    in_review("shop.refund", endpoint=REFUND, held_reason=reason, age=timedelta(hours=2))
+    for minutes in range(13, 25):
+        in_review(cause=Cause.NO_ANSWER, endpoint=PAY, sweep_after=timezone.now(), age=timedelta(minutes=minutes))
+
+
+@pytest.mark.django_db
+def test_the_readme_shows_the_dashboard_in_an_outage(outage, browser, tmp_path):
+    published = SCREENSHOTS / "admin.png"
+    taken = published if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / published.name
+    browser.resize(1100, 900)
+    browser.open(PAGE)
+    assert "12 requests are waiting for bank" in browser.one("#content").text
+    browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
+    browser.picture(taken, height=680)
+    assert size_of_png(published) == size_of_png(taken)
