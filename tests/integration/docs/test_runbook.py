@@ -136,7 +136,8 @@ def test_each_command_of_the_runbook_has_valid_options():
         assert parser.parse_args(command).subcommand == command[0]
 
 
-def test_the_steps_for_a_bad_deployment_finish_a_payment_in_review(control, monkeypatch):
+def test_the_steps_for_a_bad_deployment_finish_a_payment_in_review(control, monkeypatch, django_user_model):
+    django_user_model.objects.create_superuser("YOUR_USERNAME")
     shop = Shop()
     control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
     assert shop.pay() == 503

@@ -276,7 +276,7 @@ def test_a_long_run_of_carriage_returns_is_read(unaccounted, end, line):
 
 def test_a_large_export_from_a_pipe_is_not_kept_in_memory(monkeypatch, capsys):
     content = ("key,note\n" + f"{LOST},{'x' * 2000}\n" * 5000).encode()
-    monkeypatch.setattr("django_idempotency.management.export_files._BUFFER_BYTES", 65_536)
+    monkeypatch.setattr("django_idempotency.management.exports.files._BUFFER_BYTES", 65_536)
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(content), encoding="utf-8"))
     call_command("idempotency", "reconcile")  # This imports what the command needs.
     tracemalloc.start()
