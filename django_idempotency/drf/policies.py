@@ -132,5 +132,6 @@ def require_mark_applied(arguments: tuple[Any, ...], mark: Mark, name: str) -> N
     raise ImproperlyConfigured(
         f"@idempotent on {name} is not in force, so the handler was not run. The view class needs IdempotencyMixin "
         "before its base classes; decorators above @idempotent must keep attributes (functools.wraps); "
-        "on a function, @idempotent goes above @api_view; a method that calls a marked one needs a mark of its own."
+        "on a function, @idempotent goes above @api_view; a method that calls a marked one needs a mark of its own. "
+        "A view without the REST framework takes @idempotent_view instead."
     )

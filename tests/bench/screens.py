@@ -1,7 +1,6 @@
 """How long the admin's pages about keys take beside many sealed records.
 
 python -m tests.bench.screens                       # ten million of them; some minutes to make, and 7 GB
-python -m tests.bench.screens --write
 """
 
 from __future__ import annotations
