@@ -26,11 +26,14 @@ def run(
     settings: str = "tests.bench.settings",
     within: Callable[[], AbstractContextManager[None]] = database,
 ) -> None:
-    """Print a report, with its command and machine. ``--write`` puts it into the manual.
+    """Print a report, with its command and machine. ``--write`` puts it into the manual, if it has a part there.
 
     :param durable: commits are waited for as in production, by PostgreSQL's own settings.
     """
-    parser.add_argument("--write", action="store_true", help="replace its part of docs/benchmark.md")
+    part = parser.prog.rpartition(".")[2]
+    parser.set_defaults(write=False)
+    if f"<!-- measured: {part} -->" in PAGE.read_text(encoding="utf-8"):
+        parser.add_argument("--write", action="store_true", help="replace its part of docs/benchmark.md")
     options = parser.parse_args()
     database_url(durable=durable)
     os.environ["DJANGO_SETTINGS_MODULE"] = settings
@@ -43,7 +46,7 @@ def run(
         text = "\n".join([f"`{command}` on {machine()}.", "", *report(options)]).strip()
         print(text)
     if options.write:
-        _write(parser.prog.rpartition(".")[2], text)
+        _write(part, text)
 
 
 def _write(part: str, text: str) -> None:
