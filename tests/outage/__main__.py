@@ -1,6 +1,6 @@
 """Let one of a shop's two banks hang, and then recover with beat and two Celery workers, all on 127.0.0.1.
 
-The bank comes back with a rate limit and errors. Workers are restarted and killed, once an old sweeper is gone.
+The bank comes back with a rate limit and errors. Workers are restarted and killed, beside an old sweeper.
 Ends with status 1 if a payment is doubled, lost, stuck, declined or held up by the other bank, or if a fault does not
 happen.
 """
@@ -46,10 +46,7 @@ class Outage:
 
     def start(self):
         self.shop.start_redis()
-        if self.release == "new":
-            self.shop.schedule_sweeps(every=5, sweep_concurrency=6)
-        else:
-            self.shop.schedule_sweeps(every=5)
+        self.shop.schedule_sweeps(every=5, sweep_concurrency=6)
         for name in WORKERS:
             self.start_worker(name)
         self.shop.start_beat(self.release)
@@ -84,7 +81,6 @@ class Outage:
         self.bank.hangs = False
         self.say("the other bank is back")
         self.shop.processes.wait_until(lambda: self.bank.count_calls(429), "the rate limit is reached")
-        self.retire_old_sweeper()
         self.kill_workers()
         self.bank.calls_a_second = RATE_LIMIT
         payments = len(self.intents)
@@ -95,11 +91,6 @@ class Outage:
         if self.wait_for(payments, "booking"):
             self.say("all are booked")
             self.wait_for(payments, "receipt")
-
-    def retire_old_sweeper(self):
-        """resend_after holds only once all processes know it. Release 0.4.0 deletes a task as soon as it is sent."""
-        self.shop.processes.stop("old-sweeper")
-        self.wait_for(self.shop.count("booking"), "receipt")
 
     def kill_workers(self):
         for trap in IN_VIEWS:

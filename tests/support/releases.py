@@ -12,6 +12,7 @@ RELEASES = {
     "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
     "0.3.0": "6568860e77193f0d6f6d1dc08038a52d6f726518",
     "0.4.0": "c190d5583d631756bead94a7472c3748d0dae978",
+    "0.5.0": "39ea996f69d178b752a97fda50aa05604686a0a3",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
@@ -22,6 +23,7 @@ FORMATS = {
     3: RELEASES["0.2.0"],
     4: RELEASES["0.3.0"],
     5: RELEASES["0.4.0"],
+    6: RELEASES["0.5.0"],
 }
 
 

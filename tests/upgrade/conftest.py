@@ -78,7 +78,12 @@ def from_format_5(release, folder):
     yield from _deploy_beside(release(5), folder, [*cases.FUNCTIONS, "typed"])
 
 
-@pytest.fixture(params=["from_format_2", "from_format_3", "from_format_4", "from_format_5"])
+@pytest.fixture(scope="module")
+def from_format_6(release, folder):
+    yield from _deploy_beside(release(6), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(params=[f"from_format_{number}" for number in FORMATS if number >= 2])
 def rolling(request):
     return request.getfixturevalue(request.param)
 

@@ -5,6 +5,7 @@ All in one file, so that the databases are filled once.
 
 import json
 import re
+import signal
 from ast import literal_eval
 from itertools import permutations, product
 
@@ -289,7 +290,7 @@ def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("number", [3, 4, 5])
+@pytest.mark.parametrize("number", [3, 4, 5, 6])
 def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, folder, monkeypatch, number):
     monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     case = cases.request("secret", "/drf/phased/")
@@ -337,7 +338,7 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     assert "returned" in rolling.new.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5"], indirect=True)
+@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5", "from_format_6"], indirect=True)
 def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
     first, second, key = pair
     call = {"function": "busy_bank", "intent": key}
@@ -346,7 +347,7 @@ def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pai
     assert "returned" in second.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5"], indirect=True)
+@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5", "from_format_6"], indirect=True)
 def test_old_and_new_sweepers_send_each_others_staged_tasks(pair):
     first, second, _ = pair
     first.ask("stage_task", text="first")
@@ -364,3 +365,81 @@ def test_a_sweeper_of_format_3_sends_its_own_tasks_and_leaves_captured_messages_
     old.ask("stage_task", text="old")
     assert old.ask("send_tasks") == {"sent": ["[['old'], {'amount': Decimal('0.30')}]"], "kept": 1}
     assert new.ask("send_tasks") == {"sent": ["[['new'], {'amount': Decimal('0.30')}]"], "kept": 0}
+
+
+def test_a_lost_task_that_format_6_has_sent_before_the_migration_is_sent_again(release, folder):
+    with scratch_database(folder) as database:
+        with running(release(6), database, folder) as old:
+            old.ask("install")
+            (lost,) = old.ask("send_reminder", intent="lost")
+        with running(ROOT, database, folder) as new:
+            new.ask("migrate")
+            assert_sent_again(lost, "lost", sweeper=new, worker=new)
+
+
+@pytest.mark.parametrize("rolling", ["from_format_6"], indirect=True)
+def test_old_and_new_workers_send_each_others_lost_tasks_again_and_run_the_copies(pair):
+    first, second, key = pair
+    (lost,) = first.ask("send_reminder", intent=key)
+    assert_sent_again(lost, key, sweeper=second, worker=first)
+
+
+def assert_sent_again(lost, key, *, sweeper, worker):
+    assert sweeper.ask("resend_reminders", minutes_later=0) == []
+    (copy,) = sweeper.ask("resend_reminders", minutes_later=11)
+    assert (copy["headers"]["id"], copy["body"]) == (lost["headers"]["id"], lost["body"])
+    worker.ask("run_reminder", message=copy)
+    assert worker.ask("count_tasks") == 0
+    sweeper.ask("run_reminder", message=lost)  # It was only late.
+    assert worker.ask("effects_of", key=key) == {"run": ["Decimal('0.30')"]}
+
+
+def test_a_sweeper_of_format_5_keeps_a_task_that_waits_for_its_report(from_format_5):
+    old, new = from_format_5.old, from_format_5.new
+    (message,) = new.ask("send_reminder", intent="awaited")
+    old.ask("sweep")
+    assert len(new.ask("resend_reminders", minutes_later=11)) == 1
+    new.ask("run_reminder", message=message)
+    assert new.ask("count_tasks") == 0
+
+
+def leave_reserved_etag(worker):
+    """Return the request of an operation that has reserved an ETag, and whose process was killed."""
+    case = cases.request("reserved", f"/orders/{worker.ask('add_order')}/pay/") | {"if_match": '"1"'}
+    assert worker.ask("post_and_die", step="capture", **case) == -signal.SIGKILL, worker.log.read_text()
+    worker.ask("age_claims")
+    return case
+
+
+@pytest.mark.full
+def test_an_etag_that_format_6_has_reserved_is_refused_until_a_sweeper_raises_the_version(release, folder, monkeypatch):
+    monkeypatch.setenv("SHOP_URLS", "shop.reserved")
+    with scratch_database(folder) as database:
+        with running(release(6), database, folder) as old:
+            old.ask("install")
+            case = leave_reserved_etag(old)
+        with running(ROOT, database, folder) as new:
+            new.ask("migrate")
+            assert new.ask("post", **case | {"key": "rival"})["status"] == 412
+            new.ask("sweep")
+            assert new.ask("order_version") == 2
+            answer = new.ask("post", **case)
+            assert (answer["status"], answer["replayed"]) == (201, True)
+
+
+@pytest.mark.full
+def test_format_5_continues_an_operation_with_a_reserved_etag_in_a_retry_but_not_in_a_sweep(
+    release, folder, monkeypatch
+):
+    monkeypatch.setenv("SHOP_URLS", "shop.reserved")
+    with scratch_database(folder) as database, running(ROOT, database, folder) as new:
+        new.ask("install")
+        case = leave_reserved_etag(new)
+        with running(release(5), database, folder) as old:
+            effects = old.ask("effects_of", key="reserved")
+            old.ask("sweep")
+            assert old.ask("effects_of", key="reserved") == effects
+            old.ask("age_claims")
+            answer = old.ask("post", **case)
+            assert (answer["status"], answer["replayed"]) == (201, False)
+            assert new.ask("order_version") == 1

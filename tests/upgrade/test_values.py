@@ -37,7 +37,7 @@ def test_the_values_keys_and_fingerprints_of_format_3_still_hold(run):
     assert new["runs"] == [f"operation {name}" for name in old["steps"]]
 
 
-@pytest.mark.parametrize("number", [4, 5])
+@pytest.mark.parametrize("number", [4, 5, 6])
 def test_the_values_keys_and_fingerprints_since_format_4_still_hold(run, number):
     old = run("old", writer="old", old_format=number)
     new = run("new", writer="old", old_format=number)

@@ -60,6 +60,33 @@ def send_tasks():
     return import_module("shop.staged").sweep_and_receive()
 
 
+def send_reminder(intent):
+    return import_module("shop.resent").send(intent)
+
+
+def resend_reminders(minutes_later):
+    return import_module("shop.resent").sweep(minutes_later)
+
+
+def run_reminder(message):
+    import_module("shop.resent").run(message)
+
+
+def count_tasks():
+    return apps.get_model("django_idempotency", "StagedTask").objects.count()
+
+
+def add_order():
+    model = import_module("shop.reserved").Order
+    with connection.schema_editor() as editor:
+        editor.create_model(model)
+    return model.objects.create().pk
+
+
+def order_version():
+    return import_module("shop.reserved").Order.objects.get().version
+
+
 def install():
     migrate()
     _add_shop()
@@ -78,9 +105,12 @@ def _client():
     return client
 
 
-def post(key, path, body, content_type, pause_in=""):
+def post(key, path, body, content_type, pause_in="", if_match=None):
+    headers = {"Idempotency-Key": key}
+    if if_match:
+        headers["If-Match"] = if_match
     with patch.dict(os.environ, SHOP_PAUSES_IN=pause_in):
-        response = _client().generic("POST", path, body, content_type, headers={"Idempotency-Key": key})
+        response = _client().generic("POST", path, body, content_type, headers=headers)
     return {
         "status": response.status_code,
         "body": response.content.decode("latin-1"),

@@ -17,5 +17,5 @@ MIDDLEWARE = [
 ]
 SESSION_ENGINE = "django.contrib.sessions.backends.signed_cookies"
 REST_FRAMEWORK = {"DEFAULT_PERMISSION_CLASSES": ["rest_framework.permissions.IsAuthenticated"]}
-ROOT_URLCONF = "shop.urls"
+ROOT_URLCONF = os.environ.get("SHOP_URLS", "shop.urls")
 STATIC_URL = "static/"

@@ -1,0 +1,32 @@
+"""URLs with an action whose operation reserves the ETag, from format 6 on."""
+
+from django.db import models
+from rest_framework.decorators import action
+from rest_framework.response import Response
+from rest_framework.routers import SimpleRouter
+from rest_framework.viewsets import GenericViewSet
+
+from django_idempotency import IdempotencyMode, IdempotencyPolicy
+from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
+
+from .operations import pay
+
+
+class Order(models.Model):  # noqa: DJ008 - nothing shows it
+    version = models.PositiveIntegerField(default=1)
+
+
+class Orders(IdempotencyMixin, PreconditionMixin, GenericViewSet):
+    queryset = Order.objects.all()
+    idempotency_policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
+
+    @action(detail=True, methods=["post"])
+    def pay(self, request, pk):
+        self.get_object()
+        answer = pay(intent=request.headers["Idempotency-Key"])
+        return Response(answer.data, status=answer.status)
+
+
+router = SimpleRouter()
+router.register("orders", Orders)
+urlpatterns = router.urls
