@@ -25,6 +25,12 @@ part_other_packages() {
     tox run-parallel --parallel=2 --parallel-no-spinner -e tracers,djstripe,beat
 }
 
+# The latest release's example project, with that release's tests of it, on today's package.
+part_released_example() {
+    install_project
+    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.released_example -q
+}
+
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
 part_thorough() {
     install_project
