@@ -57,8 +57,10 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "lease of a resumed key": (
         Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
     ),
-    "reserved tag": (Edit("drf/actions.py", "self._reserve(version, alias)", "pass"),),
-    "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_tag", "needs_check=False"),),
+    "reserved tag": (
+        Edit("drf/versions.py", "slot = self.reservation.take_for_action()", "slot = Slot(self.alias, 0, UUID(int=0))"),
+    ),
+    "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_header", "needs_check=False"),),
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
     ),

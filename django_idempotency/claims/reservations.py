@@ -1,32 +1,31 @@
-"""Reserve the version of a row that has met ``If-Match``, where no transaction keeps the row locked.
+"""Keep other requests with ``If-Match`` away from a row that no transaction keeps locked.
 
-One slot reserves it while the action runs. An operation can outlast the action, so it gets a second slot, which counts
-for as long as its key is unfinished. Whoever finishes the operation raises the version. Raising it sooner would break
-code that compares the version by itself.
+One slot reserves the version while an action runs. An operation can outlast its action, so another slot reserves the
+row for it. That one only keeps a second operation from starting, until the first is over and the version has risen.
 """
 
 from __future__ import annotations
 
-import logging
-from contextvars import ContextVar
-from dataclasses import dataclass
+import json
+from dataclasses import asdict, dataclass
 from datetime import timedelta
 from hashlib import sha256
+from typing import NamedTuple
 from uuid import UUID
 
-from django.db import DatabaseError, connections, transaction
-
 from ..conf import current
+from ..storage import store_for
 from ..storage.ages import claims_by_id
-from ..storage.errors import is_temporary
-from .slots import Slot, find_holder, take_slot
-
-logger = logging.getLogger("django_idempotency")
+from .slots import Slot, take_slot
 
 _LONGEST_OPERATION = timedelta(days=30)
-"""Then a sweeper removes a slot that nobody has released, as after a failed first phase or a decision in the admin."""
+"""Then a sweeper removes a slot that nobody has released, as after a failed first phase."""
 
-current_reservation: ContextVar[Reservation | None] = ContextVar("django_idempotency_reservation", default=None)
+
+class Holder(NamedTuple):
+    record_id: UUID
+    is_finished: bool
+    """The operation has finished, and its action has not raised the version yet."""
 
 
 @dataclass(frozen=True)
@@ -41,51 +40,55 @@ class Reservation:
     column: str
     version: int
 
-    def is_taken(self) -> bool:
-        return find_holder(*self._name_slot("action")) is not None or self.has_unfinished_operation()
-
-    def has_unfinished_operation(self) -> bool:
-        record_id = find_holder(*self._name_slot("operation"))
-        return record_id is not None and _is_unfinished(record_id)
+    @property
+    def row(self) -> str:
+        return f"{self.alias} {self.schema} {self.table} {sorted(self.primary_key.items())}"
 
     def take_for_action(self) -> Slot | None:
-        return take_slot(*self._name_slot("action"))
+        return take_slot(self._slot_alias, _name_slot("action", f"{self.row} {self.version}"))
 
-    def take_for_operation(self, record_id: UUID) -> None:
-        """Call this before the operation's first record, while the action has its slot."""
-        self.release_from_operation()
-        Slot(*self._name_slot("operation"), token=record_id).take(_LONGEST_OPERATION)
+    def find_operation(self) -> Holder | None:
+        ids = [slot.id for slot in self._operation_slots(UUID(int=0))]
+        for record_id, mark in claims_by_id(self._slot_alias, ids).values_list("owner_token", "held_reason"):
+            if mark or _is_unfinished(record_id):
+                return Holder(record_id, is_finished=bool(mark))
+        return None
 
-    def release_from_operation(self) -> None:
-        alias, name = self._name_slot("operation")
-        token = find_holder(alias, name)
-        if token is not None:
-            Slot(alias, name, token).release()
+    def take_for_operation(self, record_id: UUID) -> bool:
+        """Call this before the operation's first record. Return False if another operation has the row."""
+        for slot in self._operation_slots(record_id):
+            for token, mark in claims_by_id(slot.alias, [slot.id]).values_list("owner_token", "held_reason"):
+                if token == record_id or not (mark or _is_unfinished(token)):
+                    Slot(slot.alias, slot.name, token).release()
+            if not slot.take(_LONGEST_OPERATION):
+                return False
+        return True
 
-    def spend(self) -> None:
-        """Raise the version, unless the operation has done so."""
-        connection = connections[self.alias]
-        quote = connection.ops.quote_name
-        table = ".".join(quote(name) for name in (self.schema, self.table) if name)
-        expected: dict[str, int | str] = {**self.primary_key, self.column: self.version}
-        condition = " AND ".join(f"{quote(column)} = %s" for column in expected)
-        statement = f"UPDATE {table} SET {quote(self.column)} = %s WHERE {condition}"  # noqa: S608 - a model's names
-        try:
-            with transaction.atomic(using=self.alias), connection.cursor() as cursor:
-                cursor.execute(statement, [self.version + 1, *expected.values()])
-        except DatabaseError as error:
-            if is_temporary(error):
-                raise
-            # A deployment may have renamed the table. That must not keep a payment from being booked.
-            logger.exception("The version in %s could not be raised after its operation.", table)
+    def mark_finished(self, record_id: UUID) -> bool:
+        """Leave the version to the running action, and to a sweeper if that dies. Return whether it was reserved."""
+        hold = store_for(self._slot_alias).hold
+        mark = json.dumps(asdict(self))
+        pause = current().LEASE.total_seconds()
+        slots = self._operation_slots(record_id)
+        return any([hold(slot.id, record_id, mark, sweep_after=pause, end_lease=True) for slot in slots])  # noqa: C419
 
-    def _name_slot(self, holder: str) -> tuple[str, str]:
-        """Return the database and the name of a slot."""
+    def release_from_operation(self, record_id: UUID) -> None:
+        for slot in self._operation_slots(record_id):
+            slot.release()
+
+    def _operation_slots(self, record_id: UUID) -> list[Slot]:
+        subjects = [self.row, f"{self.row} {self.version}"]  # Workers of 0.5.0 take and look for only the second.
+        return [Slot(self._slot_alias, _name_slot("operation", each), record_id) for each in subjects]
+
+    @property
+    def _slot_alias(self) -> str:
         with_keys = current().DATABASES
-        alias = self.alias if self.alias in with_keys else with_keys[0]
-        subject = f"{self.alias} {self.schema} {self.table} {sorted(self.primary_key.items())} {self.version}"
-        return alias, f"{holder}-{sha256(subject.encode()).hexdigest()}"
+        return self.alias if self.alias in with_keys else with_keys[0]
+
+
+def _name_slot(holder: str, subject: str) -> str:
+    return f"{holder}-{sha256(subject.encode()).hexdigest()}"
 
 
 def _is_unfinished(record_id: UUID) -> bool:
-    return any(claims_by_id(alias, [record_id]).filter(steps__isnull=False).exists() for alias in current().DATABASES)
+    return any(claims_by_id(alias, [record_id]).exists() for alias in current().DATABASES)

@@ -1,7 +1,7 @@
 """A slot is a lock that needs neither a transaction nor a session, and holds across machines.
 
 It is an ordinary LEASED claim that is never sealed. If its holder is killed, its lease expires. Slots bound how many
-Celery tasks sweep a database, and reserve the version that an action has checked.
+Celery tasks sweep a database, and reserve the row of an action (``reservations.py``).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.causes import SLOT_SCOPE
-from ..storage.dialects import Now
+from ..storage.portable import PortableStore
 from . import renewal
 
 
@@ -59,7 +59,14 @@ class Slot:
                 stack.enter_context(transaction.atomic(using=self.alias))
                 # SQLite waits for other writers only if a transaction begins with a write. This one matches no row.
                 claims_in_flight(self.alias).filter(id=self.id, attempts=-1).update(attempts=1)
-            return store_for(self.alias).claim_committed(row).verdict is Verdict.CLAIMED
+            verdict = store_for(self.alias).claim_committed(row).verdict
+        if verdict is Verdict.WRONG_ISOLATION:
+            # A key needs a second look at the sealed records. A slot is never sealed, so its unique insert is enough.
+            return PortableStore(self.alias).insert_claim(row)
+        return verdict is Verdict.CLAIMED
+
+    def is_held(self) -> bool:
+        return claims_in_flight(self.alias).filter(id=self.id, owner_token=self.token).exists()
 
     def release(self) -> bool:
         """Free the slot. Return False if it no longer belongs to this token."""
@@ -97,9 +104,3 @@ def take_slot(alias: str, *names: int | str, hangs_after: timedelta = timedelta.
         if slot.id not in in_use and slot.take(current().LEASE):
             return slot
     return None
-
-
-def find_holder(alias: str, name: int | str) -> UUID | None:
-    """Return the token with which a slot is held, or None if it is free."""
-    held = claims_in_flight(alias).filter(id=Slot(alias, name, uuid4()).id, lease_expires_at__gt=Now())
-    return held.values_list("owner_token", flat=True).first()

@@ -38,6 +38,11 @@ def read_versions(request: Request, header: str) -> set[str] | None:
     return versions
 
 
+def has_tag(request: Request) -> bool:
+    """Return whether ``If-Match`` names a version, unlike ``*``."""
+    return "*" not in (read_versions(request, "If-Match") or {"*"})
+
+
 def name_model(version_field: Field[Any, Any]) -> str:
     """Return the suffix by which a tag says whose version it has. An action may show one object, and load another."""
     return _OF_MODEL + sha256(str(version_field).encode()).hexdigest()[:8]

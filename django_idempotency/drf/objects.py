@@ -1,11 +1,16 @@
-"""Find out how a generic view names, stores and shows its object."""
+"""Find out how a generic view names, stores, changes and shows its object."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cache
 from typing import Any
 
+from django.db.models import Manager, QuerySet
+from rest_framework.viewsets import ViewSetMixin
+
 from ..core.contexts import contextmanager
+from ..core.policy import UNSAFE_METHODS
 
 
 def lookup_argument(view: Any) -> str:
@@ -44,3 +49,22 @@ def replace_method(view: object, name: str, replacement: Callable[..., Any]) -> 
         yield
     finally:
         setattr(view, name, original)
+
+
+@cache
+def find_writing_actions(cls: type) -> set[str]:
+    """Return the names of the handlers that extra actions have for unsafe methods."""
+    names = set()
+    if issubclass(cls, ViewSetMixin):
+        for action in cls.get_extra_actions():
+            for method, name in action.mapping.items():  # type: ignore[attr-defined]
+                if method.upper() in UNSAFE_METHODS:
+                    names.add(name)
+    return names
+
+
+def read_from_primary(get_queryset: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    queryset = get_queryset(*args, **kwargs)
+    if not isinstance(queryset, QuerySet | Manager):
+        return queryset
+    return read_from(queryset.select_for_update().db, queryset)  # A queryset that locks is routed as a write.

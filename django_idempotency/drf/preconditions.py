@@ -20,10 +20,18 @@ from rest_framework.viewsets import ViewSetMixin
 from ..core.policy import UNSAFE_METHODS
 from ..http.openapi import with_preconditions
 from ..internals.rest_framework import with_method
-from .actions import RunningAction, find_writing_actions
+from .actions import RunningAction
 from .chosen_ids import find_id_fields, refuse_overwriting
-from .etags import PreconditionFailed, name_model, read_versions, set_cacheable_etag
-from .objects import find_serializer, has_queryset, lookup_argument, read_from, replace_method, write_alias
+from .etags import PreconditionFailed, has_tag, name_model, read_versions, set_cacheable_etag
+from .objects import (
+    find_serializer,
+    find_writing_actions,
+    has_queryset,
+    lookup_argument,
+    read_from,
+    replace_method,
+    write_alias,
+)
 from .saves import increment_on_save
 from .schema import show_contract
 from .versions import LockedVersion, find_version_field
@@ -173,16 +181,20 @@ class PreconditionMixin(_Base):
                 return self._run_handler(handle, self._lock_and_check(instance, alias), alias)
 
     def _lock_and_check(self, instance: Model, alias: str) -> LockedVersion:
+        action = self._running_action
+        is_past_check = action is not None and action.is_past_check(instance)  # First: SQLite locks by a write.
         try:
             version = LockedVersion(instance, self._require_version_field(instance), alias)
         except ObjectDoesNotExist:
             raise PreconditionFailed from None
-        action = self._running_action
-        if action and action.has_checked(instance, version.original):
-            return version  # The action itself may have raised the version since.
+        if is_past_check:
+            return version
         self._check_preconditions(version)
         if action:
-            action.needs_check = False
+            action.accept(version)
+        elif has_tag(self.request):
+            slot, _ = version.reserve()
+            slot.release()  # The row stays locked until its version has risen.
         return version
 
     def _check_preconditions(self, version: LockedVersion) -> None:
@@ -190,8 +202,6 @@ class PreconditionMixin(_Base):
         unwanted = read_versions(self.request, "If-None-Match")
         present = {"*", str(version.original)}
         if wanted is not None and not wanted & present:
-            raise PreconditionFailed
-        if wanted and "*" not in wanted and version.reservation.is_taken():
             raise PreconditionFailed
         if unwanted and unwanted & present:
             raise PreconditionFailed(_EXISTS)
@@ -223,10 +233,11 @@ class PreconditionMixin(_Base):
             method = getattr(getattr(self, "request", None), "method", None)  # A test may call the action directly.
             if method not in UNSAFE_METHODS or self._is_changing or self._running_action:
                 return handle()
-            has_tag = "If-Match" in self.request.headers
-            if self._action_requires_tag and not has_tag:
+            has_header = "If-Match" in self.request.headers
+            if self._action_requires_tag and not has_header:
                 raise PreconditionRequired
-            action = RunningAction(self, self._lock_and_check, needs_check=has_tag, is_strict=self._action_requires_tag)
+            is_strict = self._action_requires_tag
+            action = RunningAction(self, self._lock_and_check, needs_check=has_header, is_strict=is_strict)
             self._running_action = action
             try:
                 return self._run_action(action, handle)
@@ -246,8 +257,8 @@ class PreconditionMixin(_Base):
 
         with replace_method(self, "get_object", load):
             response = action.run(handle)
-        if action.checked and response.status_code < 400:
-            self._show_stored_version(response, action.checked)
+        if action.version and response.status_code < 400:
+            self._show_stored_version(response, action.version)
         shown = self._find_shown_instance(response)
         if any(isinstance(shown, field.model) for field in action.version_fields):
             self._has_changed = isinstance(getattr(shown, self.version_field), int)  # It may be an expression.

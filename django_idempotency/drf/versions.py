@@ -3,13 +3,16 @@
 # ruff: noqa: SLF001 - Django documents these attributes of models.
 from __future__ import annotations
 
-from functools import cached_property
+from dataclasses import replace
 from typing import Any
+from uuid import UUID
 
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
 from ..claims.reservations import Reservation
+from ..claims.slots import Slot
+from .etags import PreconditionFailed
 
 
 def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:
@@ -30,6 +33,20 @@ def reload_if_stale(instance: Model, field: Field[Any, Any], alias: str) -> None
         instance.refresh_from_db(using=alias)
 
 
+def describe_row(instance: Model, field: Field[Any, Any], alias: str) -> Reservation:
+    connection = connections[alias]
+    options: Any = field.model._meta
+    primary_key = {}
+    for part in options.pk_fields:
+        value = part.value_from_object(instance)
+        if not isinstance(value, int):  # psycopg would wrap it in a class with another text.
+            value = part.get_db_prep_value(value, connection)
+        primary_key[part.column] = str(value)
+    schema = getattr(connection, "schema_name", "")  # django-tenants
+    version = field.value_from_object(instance)
+    return Reservation(alias, schema, options.db_table, primary_key, str(field.column), version)
+
+
 class LockedVersion:
     """The version of a row during one change. Creating it locks the row until the transaction ends.
 
@@ -37,7 +54,7 @@ class LockedVersion:
     """
 
     def __init__(self, instance: Model, field: Field[Any, Any], alias: str) -> None:
-        self._instance, self._field, self._alias = instance, field, alias
+        self.instance, self.field, self.alias = instance, field, alias
         self._pk = field.model._meta.pk.value_from_object(instance)
         self._row = field.model._base_manager.using(alias).filter(pk=self._pk).order_by("pk")
         features = connections[alias].features
@@ -49,20 +66,20 @@ class LockedVersion:
 
     def begin_change(self) -> None:
         """Increment the version, so that the handler saves and shows the new one."""
-        if self._field.value_from_object(self._instance) != self.original:
-            self._instance.refresh_from_db(using=self._alias)
-        if isinstance(self._field, IntegerField):  # The fields of django-concurrency increment it in save().
+        if self.field.value_from_object(self.instance) != self.original:
+            self.instance.refresh_from_db(using=self.alias)
+        if isinstance(self.field, IntegerField):  # The fields of django-concurrency increment it in save().
             self._increment()
-        self.update_instance(self._instance)  # The handler may reach it without get_object(), as request.user.
+        self.update_instance(self.instance)  # The handler may reach it without get_object(), as request.user.
 
     def update_instance(self, instance: Model) -> Model:
         """Give an instance the current version. Reload it only if it is stale, since saving it would undo a change."""
-        loaded = self._field.value_from_object(instance) if self.is_same_row(instance) else None
+        loaded = self.field.value_from_object(instance) if self.is_same_row(instance) else None
         if isinstance(loaded, int):
             if loaded < self.original:
-                instance.refresh_from_db(using=self._alias)
+                instance.refresh_from_db(using=self.alias)
             elif loaded == self.original:
-                setattr(instance, self._field.attname, self.current)
+                setattr(instance, self.field.attname, self.current)
         return instance
 
     def finish_change(self) -> None:
@@ -71,45 +88,44 @@ class LockedVersion:
             self.current = stored
             if stored <= self.original:
                 self._increment()
-            setattr(self._instance, self._field.attname, self.current)
+            setattr(self.instance, self.field.attname, self.current)
 
-    @cached_property
+    @property
     def reservation(self) -> Reservation:
-        connection = connections[self._alias]
-        options: Any = self._field.model._meta
-        primary_key = {}
-        for field in options.pk_fields:
-            value = field.value_from_object(self._instance)
-            if not isinstance(value, int):  # psycopg would wrap it in a class with another text.
-                value = field.get_db_prep_value(value, connection)
-            primary_key[field.column] = str(value)
-        schema = getattr(connection, "schema_name", "")  # django-tenants
-        return Reservation(self._alias, schema, options.db_table, primary_key, str(self._field.column), self.original)
+        return replace(describe_row(self.instance, self.field, self.alias), version=self.original)
 
-    def has_changed(self) -> bool:
-        """After the lock has ended, wait for other writers, and return whether they have changed the version."""
-        with transaction.atomic(using=self._alias):
-            self._lock_sqlite()
-            return bool(self._stored.first() != self.original)
+    def reserve(self) -> tuple[Slot, UUID | None]:
+        """Take the slot of this version. Return it, and the record id of any unfinished operation on the row.
+
+        The row is locked, so no other request is between its check and its slot. Unlike a query, the insert of the
+        slot also notices a rival that the snapshot of this transaction does not show.
+
+        :raises PreconditionFailed: another request has this version, or is about to raise it.
+        """
+        holder = self.reservation.find_operation()
+        if holder and holder.is_finished:
+            raise PreconditionFailed
+        slot = self.reservation.take_for_action()
+        if slot is None:
+            raise PreconditionFailed
+        return slot, holder.record_id if holder else None
 
     def finish_action(self) -> None:
         """Like ``finish_change``, where the lock may have ended."""
-        if connections[self._alias].in_atomic_block and transaction.get_rollback(using=self._alias):
-            return
-        with transaction.atomic(using=self._alias):
+        with transaction.atomic(using=self.alias):
             self._lock_sqlite()
             self.finish_change()
 
     def is_same_row(self, instance: object) -> bool:
         """Return ``True`` for an instance of the locked row, ``False`` otherwise."""
-        model = self._field.model
+        model = self.field.model
         return isinstance(instance, model) and model._meta.pk.value_from_object(instance) == self._pk
 
     def _increment(self) -> None:
-        self._row.update(**{self._field.name: self.original + 1})
+        self._row.update(**{self.field.name: self.original + 1})
         self.current = self._stored.get()  # A trigger may have stored another number.
 
     def _lock_sqlite(self) -> None:
-        if not connections[self._alias].features.has_select_for_update:
+        if not connections[self.alias].features.has_select_for_update:
             # SQLite locks the database for any UPDATE. This one matches no row, so it fires no trigger.
-            self._row.filter(**{self._field.name: None}).update(**{self._field.name: 0})
+            self._row.filter(**{self.field.name: None}).update(**{self.field.name: 0})

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from dataclasses import asdict
 from typing import Any
 
 from ..claims.hold_reasons import LostPhases, MisusedOperation
 from ..claims.phased import PhasedClaim
-from ..claims.reservations import current_reservation
 from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
@@ -21,7 +19,8 @@ from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
-from .terms import RESERVATION, note_terms
+from .terms import note_terms
+from .versions import BeforeSeal, note_reservation, raising_version
 
 
 def run(
@@ -40,6 +39,13 @@ def run(
         )
     claim.begin_operation(definition)
     progress = _find_progress(claim, definition, parameters)
+    with raising_version(claim, progress) as before_seal:
+        return _run_from(progress, claim, definition, before_seal, is_retry=is_retry)
+
+
+def _run_from(
+    progress: Progress, claim: PhasedClaim, definition: Definition, before_seal: BeforeSeal, *, is_retry: bool
+) -> Answer:
     with _refuse_if_phases_are_lost(claim):
         require_known_path(claim, definition, progress)
         # Once a reversal has begun, every later run goes on with it.
@@ -48,7 +54,7 @@ def run(
     function = definition.void if compensating else definition.function
     if function is None:
         raise OperationChanged(f"{definition.name!r} is being reversed, and has no void any more.")
-    op = Op(claim, definition, progress, compensating)
+    op = Op(claim, definition, progress, compensating, before_seal)
     # A copy: if the function changes its parameters, that must not be recorded with its steps.
     given = deepcopy(dict(progress.parameters))
     is_resumed = claim.progress is not None
@@ -79,10 +85,7 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
     progress = claim.progress
     if progress is None:
         terms = note_terms(claim.policy, current().resolve(definition.policy))
-        reservation = current_reservation.get()
-        if reservation is not None:
-            reservation.take_for_operation(claim.row.id)
-            terms[RESERVATION] = asdict(reservation)
+        terms |= note_reservation(claim.row.id)
         return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")

@@ -17,7 +17,6 @@ from typing import Any
 
 from ..claims.hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
 from ..claims.phased import PhasedClaim
-from ..claims.reservations import Reservation
 from ..core.derivation import derive_key
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
@@ -42,13 +41,22 @@ from .answers import (
 )
 from .calls import attempt_call, refuse_transactions
 from .systems import System
-from .terms import NAMESPACE, RESERVATION
+from .terms import NAMESPACE
+from .versions import BeforeSeal
 
 
 class Op:
     """The first argument of an operation's function. Only the thread that owns the key may use it."""
 
-    def __init__(self, claim: PhasedClaim, definition: Definition, progress: Progress, compensating: bool) -> None:
+    def __init__(
+        self,
+        claim: PhasedClaim,
+        definition: Definition,
+        progress: Progress,
+        compensating: bool,
+        before_seal: BeforeSeal = lambda _status: None,
+    ) -> None:
+        self._before_seal = before_seal
         self._claim = claim
         self._definition = definition
         self._progress = progress
@@ -242,20 +250,13 @@ class Op:
             answer = Answer(status, copy(self._claim.run_in_phase(fn), "the result of finish"))
             sent = as_response(status, answer.data, headers, scope=self._claim.row.scope)
             read_body(sent.body or b"")  # A result that no retry could read must not be committed.
-            self._end_reservation(status)
+            self._before_seal(status)
             return sent
 
         pack = partial(pack_response, policy=self._claim.policy, definition=self._definition)
         with self._trace("finish", "finish"):
             sent = self._claim.commit_response(partial(respond, fn), pack)
         return Answer(status, read_body(sent.body or b""))
-
-    def _end_reservation(self, status: int) -> None:
-        if RESERVATION in self._progress.terms:
-            reservation = Reservation(**self._progress.terms[RESERVATION])
-            if status < 400:
-                reservation.spend()
-            reservation.release_from_operation()
 
     def _begin(self, name: str, kind: StepKind) -> Step | None:
         """Return what is recorded of a step. :raises OperationChanged: the record does not fit the code."""

@@ -16,7 +16,7 @@ NAMESPACE = "namespace"
 """The term that keeps the namespace of derived keys. A worker of format 2 resumes no operation that has terms."""
 
 RESERVATION = "reservation"
-"""The term with the version that has met the request's ``If-Match``."""
+"""The term with the row of the action that has started the operation."""
 
 
 def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:

@@ -26,6 +26,7 @@ from ..discovery.operations import definition_of, load_operations
 from ..internals.asgiref import shield_coroutines
 from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
+from ..operations.versions import raising_version
 from ..storage import Store, store_for
 from ..storage.transaction_state import mark_beginning, require_commit
 from .outside_answers import record_answer
@@ -106,6 +107,8 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
         record = _take_over(store, seen)
         claim = build_claim(store, record)
         response = pack_response(as_response(status, document), claim.policy, definition_of(record))
+        with raising_version(claim, record.progress) as before_seal:
+            before_seal(status)
         claim.seal(response, durable=durable)
     logger.warning("%s is resolved by a person, with %d.", seen.id, status)
     report_record(RequestOutcome.RESOLVED, store, record)

@@ -35,9 +35,11 @@ from ..failpoints import hit_failpoint
 from ..operations.answers import NotExecuted
 from ..operations.run import run
 from ..operations.terms import restore_terms
+from ..operations.versions import raise_version_of_mark
 from ..signals import report
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
+from ..storage.causes import SLOT_SCOPE
 from ..storage.connecting import repeat_if_broken
 from .choosing import SystemReply
 from .pauses import waits_for_answer
@@ -303,6 +305,8 @@ def _find_time_left(claim: PhasedClaim, definition: Definition | None) -> float:
 def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) -> SweepOutcome:
     if record.mode is IdempotencyMode.ATOMIC:
         raise NeedsReview("an ATOMIC claim was committed without its outcome: something in the view commits by itself")
+    if record.scope == SLOT_SCOPE and record.held_reason:
+        raise_version_of_mark(record.held_reason)
     if record.progress is None:
         if not claim.store.release(record.id, claim.row.owner_token):
             raise LeaseLost

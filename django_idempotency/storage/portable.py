@@ -61,6 +61,14 @@ class PortableStore:
         if standing is not None:
             return ClaimAnswer(Verdict.FOUND, standing)
         self._delete(self._keys.filter(id=claim.id, state=State.SEALED.value, expires_at__lte=now))
+        if self.insert_claim(claim):
+            return ClaimAnswer(Verdict.CLAIMED)
+        standing = self._standing(claim.id, now)
+        return ClaimAnswer(Verdict.FOUND if standing else Verdict.WAITED, standing)
+
+    def insert_claim(self, claim: ClaimRow) -> bool:
+        """Insert the claim without looking for a record. Return ``False`` if its key is in flight."""
+        now = self._now()
         row = IdempotencyKey(
             id=claim.id,
             state=State.IN_FLIGHT.value,
@@ -73,10 +81,7 @@ class PortableStore:
             claimed_at=now,
             lease_expires_at=now + timedelta(seconds=claim.lease),
         )
-        if self._insert(row):
-            return ClaimAnswer(Verdict.CLAIMED)
-        standing = self._standing(claim.id, now)
-        return ClaimAnswer(Verdict.FOUND if standing else Verdict.WAITED, standing)
+        return self._insert(row)
 
     def _insert(self, row: IdempotencyKey) -> bool:
         """Return ``False`` if another request inserted the key first, ``True`` otherwise."""

@@ -25,6 +25,7 @@ from ..operations.answers import RUN, read_body
 from ..recovery.settling import SweptClaim, sweep_claim
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, needs_review
+from ..storage.causes import unfinished_keys
 from ..storage.contents import write_progress
 
 
@@ -57,7 +58,7 @@ def recover_operations(*, after: timedelta = timedelta(0)) -> list[Answer]:
     answers = []
     for alias in usable_databases():
         let_time_pass(alias, after)
-        for record_id in claims_in_flight(alias).order_by("claimed_at").values_list("pk", flat=True):
+        for record_id in unfinished_keys(alias).order_by("claimed_at").values_list("pk", flat=True):
             swept = sweep_now(alias, record_id)
             if swept.error is not None:
                 raise find_cause(swept.error)

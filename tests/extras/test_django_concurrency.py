@@ -7,16 +7,12 @@ from concurrency import fields, triggers
 from concurrency.exceptions import RecordModifiedError
 from django.apps.registry import Apps
 from django.db import connection
-from django.db.models.signals import post_migrate
 
 from tests.integration.drf.test_precondition_actions import action_that
 from tests.support.recipes import run_recipe
 from tests.support.versioned import assert_each_tag_passes_once, make_model, serve_model
 
 __all__ = ["make_model", "serve_model"]
-
-# It would create triggers after other tests, when the tables of these tests are gone.
-post_migrate.disconnect(dispatch_uid="post_syncdb_concurrency_handler")
 
 
 @pytest.mark.parametrize("kind", ["AutoInc", "Integer", "Conditional", "Trigger"])

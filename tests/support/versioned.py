@@ -1,8 +1,10 @@
 """Models that exist for one test, and views with preconditions for them."""
 
 import pytest
+from concurrency import fields as concurrency_fields
 from django.contrib.auth.models import User
 from django.db import connection, models
+from django.db.models.signals import post_migrate
 from django.test.utils import isolate_apps
 from rest_framework.routers import SimpleRouter
 from rest_framework.serializers import ModelSerializer
@@ -11,6 +13,11 @@ from rest_framework.viewsets import ModelViewSet
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 
 from .accounts import serve
+
+__all__ = ["assert_each_tag_passes_once", "concurrency_fields", "make_model", "serializer_of", "serve_model"]
+
+# django-concurrency would create triggers after other tests, when the tables of these tests are gone.
+post_migrate.disconnect(dispatch_uid="post_syncdb_concurrency_handler")
 
 
 def serializer_of(model):

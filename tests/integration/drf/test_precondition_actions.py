@@ -288,7 +288,7 @@ class TestPaymentWithATag:
             @operation("tests.pay", downstream_takes_keys=True)
             def pay(op):
                 is_paid = op.call("charge", charge) != "declined"
-                unchanged = model.objects.filter(version=1)
+                unchanged = model.objects.filter(version=1) if is_paid else model.objects.none()
                 return op.finish(lambda: unchanged.update(note="paid"), status=201 if is_paid else 402)
 
             policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
@@ -325,7 +325,7 @@ class TestPaymentWithATag:
 @pytest.mark.parametrize("serve_model", [()], indirect=True)
 def test_update_in_an_action_does_not_overwrite_a_change_after_the_check(model, serve_model):
     def update_late(view, order):
-        model.objects.update(name="rival", version=2)
+        run_together(partial(model.objects.update, name="rival", version=2))
         return view.partial_update(view.request)
 
     assert serve_model(model, ship=action_that(update_late))("post", "1/ship", if_match='"1"').status_code == 412
