@@ -7,25 +7,22 @@ row for it. That one only keeps a second operation from starting, until the firs
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from hashlib import sha256
-from typing import NamedTuple
 from uuid import UUID
 
 from ..conf import current
 from ..storage import store_for
 from ..storage.ages import claims_by_id
-from .slots import Slot, take_slot
+from .slots import Slot, find_slots, take_slot
 
-_LONGEST_OPERATION = timedelta(days=30)
+LONGEST_OPERATION = timedelta(days=30)
 """Then a sweeper removes a slot that nobody has released, as after a failed first phase."""
 
-
-class Holder(NamedTuple):
-    record_id: UUID
-    is_finished: bool
-    """The operation has finished, and its action has not raised the version yet."""
+_MOST_OPERATIONS = 4
+"""So many unfinished operations of one action can reserve its row."""
 
 
 @dataclass(frozen=True)
@@ -45,43 +42,48 @@ class Reservation:
         return f"{self.alias} {self.schema} {self.table} {sorted(self.primary_key.items())}"
 
     def take_for_action(self) -> Slot | None:
-        return take_slot(self._slot_alias, _name_slot("action", f"{self.row} {self.version}"))
+        return take_slot(self.slot_alias, _name_slot("action", f"{self.row} {self.version}"))
 
-    def find_operation(self) -> Holder | None:
-        ids = [slot.id for slot in self._operation_slots(UUID(int=0))]
-        for record_id, mark in claims_by_id(self._slot_alias, ids).values_list("owner_token", "held_reason"):
-            if mark or _is_unfinished(record_id):
-                return Holder(record_id, is_finished=bool(mark))
-        return None
+    def find_operations(self) -> dict[UUID, bool]:
+        """Return the record id of each operation that has the row, and whether it is marked as finished."""
+        return {slot.token: is_marked for slot, is_marked in self._find_slots() if is_marked or _is_unfinished(slot)}
 
-    def take_for_operation(self, record_id: UUID) -> bool:
-        """Call this before the operation's first record. Return False if another operation has the row."""
-        for slot in self._operation_slots(record_id):
-            for token, mark in claims_by_id(slot.alias, [slot.id]).values_list("owner_token", "held_reason"):
-                if token == record_id or not (mark or _is_unfinished(token)):
-                    Slot(slot.alias, slot.name, token).release()
-            if not slot.take(_LONGEST_OPERATION):
-                return False
-        return True
+    def take_for_operation(self, record_id: UUID, *, beside: Collection[UUID]) -> bool:
+        """Call this before the operation's first record. Return False if a rival has the row."""
+        taken = set()
+        for slot, is_marked in self._find_slots():
+            if slot.token == record_id or not (is_marked or _is_unfinished(slot)):
+                slot.release()
+            elif slot.token in beside:
+                taken.add(slot.name)
+        of_version, *of_row = self._name_operation_slots()
+        free = [name for name in of_row if name not in taken][:1]
+        wanted = free if of_version in taken else [*free, of_version]
+        return all(Slot(self.slot_alias, name, record_id).take(LONGEST_OPERATION) for name in wanted)
 
     def mark_finished(self, record_id: UUID) -> bool:
         """Leave the version to the running action, and to a sweeper if that dies. Return whether it was reserved."""
-        hold = store_for(self._slot_alias).hold
-        mark = json.dumps(asdict(self))
+        slots = [slot for slot, _ in self._find_slots() if slot.token == record_id]
         pause = current().LEASE.total_seconds()
-        slots = self._operation_slots(record_id)
-        return any([hold(slot.id, record_id, mark, sweep_after=pause, end_lease=True) for slot in slots])  # noqa: C419
+        for slot in slots:
+            store_for(slot.alias).hold(slot.id, record_id, json.dumps(asdict(self)), sweep_after=pause, end_lease=True)
+        return bool(slots)
 
     def release_from_operation(self, record_id: UUID) -> None:
-        for slot in self._operation_slots(record_id):
-            slot.release()
+        for slot, _ in self._find_slots():
+            if slot.token == record_id:
+                slot.release()
 
-    def _operation_slots(self, record_id: UUID) -> list[Slot]:
-        subjects = [self.row, f"{self.row} {self.version}"]  # Workers of 0.5.0 take and look for only the second.
-        return [Slot(self._slot_alias, _name_slot("operation", each), record_id) for each in subjects]
+    def _find_slots(self) -> list[tuple[Slot, bool]]:
+        return find_slots(self.slot_alias, self._name_operation_slots())
+
+    def _name_operation_slots(self) -> list[str]:
+        of_version = f"{self.row} {self.version}"  # Workers of 0.5.0 take and look for only this one.
+        of_row = [f"{self.row} #{number}" for number in range(_MOST_OPERATIONS)]
+        return [_name_slot("operation", subject) for subject in (of_version, *of_row)]
 
     @property
-    def _slot_alias(self) -> str:
+    def slot_alias(self) -> str:
         with_keys = current().DATABASES
         return self.alias if self.alias in with_keys else with_keys[0]
 
@@ -90,5 +92,5 @@ def _name_slot(holder: str, subject: str) -> str:
     return f"{holder}-{sha256(subject.encode()).hexdigest()}"
 
 
-def _is_unfinished(record_id: UUID) -> bool:
-    return any(claims_by_id(alias, [record_id]).exists() for alias in current().DATABASES)
+def _is_unfinished(slot: Slot) -> bool:
+    return any(claims_by_id(alias, [slot.token]).exists() for alias in current().DATABASES)

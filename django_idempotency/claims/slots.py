@@ -6,7 +6,7 @@ Celery tasks sweep a database, and reserve the row of an action (``reservations.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from datetime import timedelta
@@ -21,7 +21,7 @@ from ..core.fingerprint import SCHEME
 from ..core.keys import record_id
 from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
-from ..storage.ages import claims_in_flight, with_ages
+from ..storage.ages import claims_by_id, claims_in_flight, with_ages
 from ..storage.causes import SLOT_SCOPE
 from ..storage.portable import PortableStore
 from . import renewal
@@ -104,3 +104,10 @@ def take_slot(alias: str, *names: int | str, hangs_after: timedelta = timedelta.
         if slot.id not in in_use and slot.take(current().LEASE):
             return slot
     return None
+
+
+def find_slots(alias: str, names: Iterable[str]) -> list[tuple[Slot, bool]]:
+    """Return those of these slots that are taken, however long ago, and whether each has a ``held_reason``."""
+    by_id = {Slot(alias, name, uuid4()).id: name for name in names}
+    rows = claims_by_id(alias, list(by_id)).values_list("id", "owner_token", "held_reason")
+    return [(Slot(alias, by_id[pk], token), bool(reason)) for pk, token, reason in rows]

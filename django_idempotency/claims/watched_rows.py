@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from django.apps import apps
 from django.db import DatabaseError, connections, transaction
 
 from ..internals.django import db
@@ -23,66 +24,86 @@ _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH
 
 
 class WatchedRow:
-    """An execute wrapper on the connection of the row, while it is used as a context manager."""
+    """An execute wrapper on each connection, while it is used as a context manager."""
 
     has_written = False
-    """Whether the connection has written to any table."""
+    """Whether this thread has written to any table."""
 
     def __init__(self, reservation: Reservation) -> None:
         self.reservation = reservation
         self._connection = connections[reservation.alias]
-        self._table_name = re.compile(rf"(?<!\w){re.escape(reservation.table)}(?!\w)")
+        self._wrapped = connections.all()
+        self._children = _find_child_tables(reservation.table)
         self._contents: dict[int, object] = {}
         """For each version, what a client may have read with it first."""
+        self._spent: set[int | None] = set()
+        """The versions that the row must not keep, even if it looks unchanged."""
+        self._noted: int | None = None
         self._noted_in: list[Any] = []
-        """The outermost block in which the row was last read. Nobody sees what it writes before it ends."""
+        """The outermost block in which that version was read. Nobody sees what it writes before it ends."""
         self._is_own_statement = False
 
     def __enter__(self) -> WatchedRow:  # noqa: PYI034 - Python 3.10 has no Self
-        db.wrappers_of(self._connection).insert(0, self)
+        for connection in self._wrapped:
+            db.wrappers_of(connection).insert(0, self)
         return self
 
     def __exit__(self, *error: object) -> None:
-        db.wrappers_of(self._connection).remove(self)
+        for connection in self._wrapped:
+            db.wrappers_of(connection).remove(self)
 
-    def __call__(self, execute: Callable[..., Any], sql: object, *arguments: Any) -> Any:
-        block = db.find_blocks(self._connection)[:1]
-        if not block:
+    def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
+        if not db.find_blocks(self._connection):
             self._noted_in = []
         if not self._is_own_statement and _WRITE.match(str(sql)):
             self.has_written = True
-            if self._table_name.search(str(sql)) and not (block and block == self._noted_in):
-                self._noted_in = block
-                self._note()
-        return execute(sql, *arguments)
+            if context["connection"] is self._connection:
+                self._before_write(str(sql))
+        return execute(sql, params, many, context)
 
     def spend(self, version: int | None) -> None:
-        """Let the row not keep this version, even if it is unchanged."""
-        if version is not None:
-            self._contents[version] = None
+        self._spent.add(version)
+
+    def find_outdated_version(self) -> int | None:
+        """Return the version of the row if it has to rise."""
+        if not self._contents and not self._spent:
+            return None
+        version, content = self.read()
+        if version is None:
+            return None
+        has_changed = self._contents.get(version, content) != content
+        return version if has_changed or version in self._spent else None
 
     def raise_if_changed(self) -> bool:
         """Return whether the version had to be raised."""
-        if not self._contents:
-            return False
-        version, content = self.read()
-        if version is None or self._contents.get(version, content) == content:
-            return False
-        self._execute("UPDATE {table} SET {version} = {version} + 1 WHERE {row} AND {version} = %s", version)
-        return True
+        version = self.find_outdated_version()
+        if version is not None:
+            self._execute("UPDATE {table} SET {version} = {version} + 1 WHERE {row} AND {version} = %s", version)
+        return version is not None
 
     def read(self) -> tuple[int | None, object]:
         """Return the version and the content of the row, or None twice if it is gone."""
         row = self._execute("SELECT {version}, {table}.* FROM {table} WHERE {row}")
         return (row[0], row[1:]) if row else (None, None)
 
+    def _before_write(self, sql: str) -> None:
+        is_of_child = any(_names(table, sql) for table in self._children)
+        if not (is_of_child or _names(self.reservation.table, sql)):
+            return
+        block = db.find_blocks(self._connection)[:1]
+        if not block or block != self._noted_in:
+            self._noted_in = block
+            self._note()
+        if is_of_child:  # Its columns are not compared.
+            self.spend(self._noted)
+
     def _note(self) -> None:
         if self._connection.vendor == "sqlite":
             # SQLite waits for other writers only if a transaction begins with a write. This one matches no row.
             self._execute("UPDATE {table} SET {version} = 0 WHERE {row} AND {version} IS NULL")
-        version, content = self.read()
-        if version is not None:
-            self._contents.setdefault(version, content)
+        self._noted, content = self.read()
+        if self._noted is not None:
+            self._contents.setdefault(self._noted, content)
 
     def _execute(self, template: str, *arguments: int) -> Any:
         reservation = self.reservation
@@ -105,3 +126,17 @@ class WatchedRow:
             return None
         finally:
             self._is_own_statement = False
+
+
+def _names(table: str, sql: str) -> bool:
+    return bool(re.search(rf"(?<!\w){re.escape(table)}(?!\w)", sql))
+
+
+def _find_child_tables(table: str) -> set[str]:
+    """Return the tables of the models that inherit the version from this table."""
+    children = set()
+    for model in apps.get_models():
+        parents = {parent._meta.db_table for parent in model._meta.get_parent_list()}  # noqa: SLF001 - documented
+        if table in parents:
+            children.add(model._meta.db_table)  # noqa: SLF001
+    return children - {table}  # A proxy has the table of its parent.

@@ -21,7 +21,7 @@ from ..claims.slots import Slot
 from ..core.scope import endpoint_name, endpoint_of
 from ..internals.django.db import cannot_commit
 from ..notices import warn_once
-from ..operations.versions import ActionRow, action_rows
+from ..operations.versions import ActionRow, action_row
 from .etags import PreconditionFailed, has_tag, is_tag_of_other_model
 from .objects import read_from_primary, replace_method
 from .saves import increment_on_save, prepare_field
@@ -37,33 +37,33 @@ class RunningAction:
         self._view = view
         self._lock_and_check = lock_and_check
         self._is_strict = is_strict
-        self._claim = claim = find_current_claim()
-        self._is_resumed = isinstance(claim, PhasedClaim) and claim.progress is not None
+        self._claim = find_current_claim()
+        self._is_resumed = isinstance(self._claim, PhasedClaim) and self._claim.progress is not None
         """The first attempt has passed the check, and its phases may have raised the version."""
         self.needs_check = needs_check and not self._is_resumed
         self.version_fields: set[Field[Any, Any]] = set()
         """Those of the objects that the action has loaded."""
         self.version: LockedVersion | None = None
         """That of the row which has met the precondition, or whose version had to be raised."""
-        self._rows: list[ActionRow] = []
-        self._loaded: dict[ActionRow, tuple[Model, Field[Any, Any]]] = {}
+        self._row: ActionRow | None = None
+        """The row that has met the precondition, or else the first that the action has loaded."""
         self._slot: Slot | None = None
         self._until_end = ExitStack()
 
     def run(self, handle: Callable[[], Response]) -> Response:
         with self._until_end:
-            self._until_end.callback(action_rows.reset, action_rows.set(self._rows))
+            self._until_end.callback(action_row.set, action_row.get())
             try:
                 with increment_on_save(self.version_fields):
                     response = handle()
             except BaseException:
                 with suppress(DatabaseFailure):  # It would hide the error of the action.
-                    self._raise_versions(has_succeeded=False)
+                    self._raise_version(has_succeeded=False)
                 raise
             has_succeeded = response.status_code < 400
             if isinstance(self._claim, PhasedClaim) and self._claim.sealed:
                 has_succeeded = self._claim.sealed.status < 400  # The client gets that response instead.
-            self._raise_versions(has_succeeded=has_succeeded)
+            self._raise_version(has_succeeded=has_succeeded)
         if self.needs_check and has_succeeded and getattr(self._view, "detail", False):
             self._warn_of_unchecked_tag()
         return response
@@ -83,7 +83,8 @@ class RunningAction:
             with transaction.atomic(using=alias):
                 self._lock_and_check(instance, alias)
         reload_if_stale(instance, field, alias)
-        self._watch(instance, field, alias)
+        if self._row is None:
+            self._watch(instance, field, alias)
         prepare_field(field, model)
         self.version_fields.add(field)
         return instance
@@ -92,23 +93,24 @@ class RunningAction:
         """Return whether it is too late to refuse the request, because it has written since this row was checked."""
         self._notice_rollback()
         is_checked = self.version is not None and self.version.is_same_row(instance)
-        return self._is_resumed or (is_checked and self._rows[0].has_written)
+        return self._is_resumed or (is_checked and self._row is not None and self._row.has_written)
 
     def accept(self, version: LockedVersion) -> None:
         """Keep other requests with this tag away until the action ends. Call this while the row is locked."""
-        row = self._watch(version.instance, version.field, version.alias)
-        if self.version is not None or "If-Match" not in self._view.request.headers:
+        is_first_check = self.version is None and "If-Match" in self._view.request.headers
+        if self._row is not None and not is_first_check:
             return
-        if has_tag(self._view.request):
+        row = self._watch(version.instance, version.field, version.alias)
+        if is_first_check and has_tag(self._view.request):
             self._slot, unfinished = version.reserve()
             self._until_end.enter_context(self._slot.kept())
             # A view in PHASED mode will start an operation, and may write before it does.
-            if isinstance(self._claim, PhasedClaim) and unfinished not in (None, self._claim.row.id):
+            if isinstance(self._claim, PhasedClaim) and unfinished - {self._claim.row.id}:
                 raise PreconditionFailed
             row.note_tag(version.reservation, unfinished, PreconditionFailed)
-        self.needs_check = row.has_written = False
-        self.version = version
-        self._rows.sort(key=lambda each: each is not row)
+        if is_first_check:
+            self.needs_check = row.has_written = False
+            self.version = version
 
     def _notice_rollback(self) -> None:
         """The action may have rolled back the block in which it was checked, to try again."""
@@ -118,25 +120,24 @@ class RunningAction:
 
     def _watch(self, instance: Model, field: Field[Any, Any], alias: str) -> ActionRow:
         reservation = describe_row(instance, field, alias)
-        for row in self._rows:
-            if row.reservation.row == reservation.row:
-                return row
-        row = ActionRow(reservation)
-        self._until_end.enter_context(row)
-        self._rows.append(row)
-        self._loaded[row] = instance, field
-        return row
+        if self._row is None or self._row.reservation.row != reservation.row:
+            self._row = ActionRow(reservation)
+            self._lock = partial(LockedVersion, instance, field, alias)
+            self._until_end.enter_context(self._row)
+            action_row.set(self._row)
+        return self._row
 
-    def _raise_versions(self, *, has_succeeded: bool) -> None:
-        for row, (instance, field) in self._loaded.items():
-            alias = row.reservation.alias
-            if connections[alias].in_atomic_block and cannot_commit(connections[alias]):
-                continue
-            if self.version and has_succeeded and row is self._rows[0]:
-                self.version.finish_action()
-            if row.end() and row is self._rows[0]:
-                with transaction.atomic(using=alias), suppress(ObjectDoesNotExist):
-                    self.version = LockedVersion(instance, field, alias)
+    def _raise_version(self, *, has_succeeded: bool) -> None:
+        if self._row is None:
+            return
+        connection = connections[self._row.reservation.alias]
+        if connection.in_atomic_block and cannot_commit(connection):
+            return
+        if self.version and has_succeeded:
+            self.version.finish_action()
+        if self._row.end():  # The response must show the new version.
+            with transaction.atomic(using=connection.alias), suppress(ObjectDoesNotExist):
+                self.version = self._lock()
 
     def _is_tag_for_another(self, field: Field[Any, Any]) -> bool:
         """The GET of this URL may show another object, such as the address of an order."""
@@ -146,11 +147,10 @@ class RunningAction:
 
     def _warn_of_unchecked_tag(self) -> None:
         warning = "%s has ignored If-Match. Let the action load the object of that tag by self.get_object()."
-        claim = self._claim
-        if claim is None:
+        if self._claim is None:
             view = f"{type(self._view).__module__}.{type(self._view).__qualname__}"
             endpoint = endpoint_name(view, getattr(self._view, "action", None), str(self._view.request.method))
             warn_once(endpoint, warning, endpoint)
         else:
-            endpoint = endpoint_of(claim.row.scope)
-            claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))
+            endpoint = endpoint_of(self._claim.row.scope)
+            self._claim.after_end.append(partial(warn_once, endpoint, warning, endpoint))

@@ -94,21 +94,21 @@ class LockedVersion:
     def reservation(self) -> Reservation:
         return replace(describe_row(self.instance, self.field, self.alias), version=self.original)
 
-    def reserve(self) -> tuple[Slot, UUID | None]:
-        """Take the slot of this version. Return it, and the record id of any unfinished operation on the row.
+    def reserve(self) -> tuple[Slot, set[UUID]]:
+        """Take the slot of this version. Return it, and the record ids of the unfinished operations on the row.
 
         The row is locked, so no other request is between its check and its slot. Unlike a query, the insert of the
         slot also notices a rival that the snapshot of this transaction does not show.
 
         :raises PreconditionFailed: another request has this version, or is about to raise it.
         """
-        holder = self.reservation.find_operation()
-        if holder and holder.is_finished:
+        operations = self.reservation.find_operations()
+        if any(operations.values()):
             raise PreconditionFailed
         slot = self.reservation.take_for_action()
         if slot is None:
             raise PreconditionFailed
-        return slot, holder.record_id if holder else None
+        return slot, set(operations)
 
     def finish_action(self) -> None:
         """Like ``finish_change``, where the lock may have ended."""

@@ -1,6 +1,7 @@
 """Raise the version of the row whose action has started an operation, whoever finishes that operation.
 
-Nothing raises it under a running action, which may compare the version by itself. Its end does, or else the sweeper.
+Nothing raises it under a running action or an unfinished operation, which may compare the version by themselves. The
+end of the action does, or else whoever finishes the operation.
 """
 
 from __future__ import annotations
@@ -10,14 +11,14 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import asdict
-from functools import partial
 from typing import Any
 from uuid import UUID
 
 from django.db import Error as DatabaseFailure
 
 from ..claims.phased import PhasedClaim
-from ..claims.reservations import Reservation
+from ..claims.reservations import LONGEST_OPERATION, Reservation
+from ..claims.slots import Slot
 from ..claims.watched_rows import WatchedRow
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
@@ -28,60 +29,65 @@ BeforeSeal = Callable[[int], None]
 
 
 class ActionRow(WatchedRow):
-    """A row that a running action has loaded."""
+    """The row of a running action."""
 
     def __init__(self, reservation: Reservation) -> None:
         super().__init__(reservation)
         self._refusal: type[Exception] | None = None
-        self._unfinished: UUID | None = None
-        self._has_own_unfinished = False
+        self._rivals: set[UUID] = set()
+        self._unfinished: set[UUID] = set()
         self._finished: dict[UUID, Reservation] = {}
 
-    def note_tag(self, reservation: Reservation, unfinished: UUID | None, refusal: type[Exception]) -> None:
+    def note_tag(self, reservation: Reservation, unfinished: set[UUID], refusal: type[Exception]) -> None:
         """Let the operations of this action reserve the row, because its tag has been checked.
 
-        :param unfinished: the record id of the operation that had the row then. Only that one may run.
+        :param unfinished: the record ids of the operations that had the row then. Only those may run.
         :param refusal: what any other operation raises instead of beginning.
         """
         self.reservation = reservation
-        self._unfinished = unfinished
+        self._rivals = unfinished
         self._refusal = refusal
 
     def reserve(self, record_id: UUID) -> None:
         """Call this before a new operation begins."""
-        if self._refusal is None or self._has_own_unfinished:
+        if self._refusal is None:
             return
         # Even if a sweeper has finished the other operation since the check: the tag is outdated then.
-        if self._unfinished not in (None, record_id):
+        if self._rivals - {record_id}:
             raise self._refusal
         self._release()
-        if not self.reservation.take_for_operation(record_id):
+        if not self.reservation.take_for_operation(record_id, beside=self._unfinished):
             raise self._refusal
 
     @contextmanager
     def running(self, claim: PhasedClaim, reservation: Reservation) -> Iterator[BeforeSeal]:
         record_id = claim.row.id
-        was_reserved = False
+        must_rise = False
 
-        def mark_finished(_status: int) -> None:
-            nonlocal was_reserved
-            was_reserved = reservation.mark_finished(record_id)
+        def before_seal(status: int) -> None:
+            nonlocal must_rise
+            must_rise = _finish(claim, reservation, status)
 
         self.has_written = True
-        if self._unfinished == record_id:
-            self._unfinished = None
+        self._rivals.discard(record_id)
         try:
-            yield mark_finished
+            yield before_seal
         finally:
-            self._has_own_unfinished |= claim.sealed is None and claim.progress is not None
-            if claim.sealed is not None and was_reserved:
+            if claim.sealed is not None:
+                self._unfinished.discard(record_id)
                 self._finished[record_id] = reservation
-                if claim.sealed.status < 400:
+                if must_rise:
                     self.spend(self.reservation.version)
+            elif claim.progress is not None:
+                self._unfinished.add(record_id)
 
     def end(self) -> bool:
         """Call this after the action. Return whether the version had to be raised."""
-        has_raised = self.raise_if_changed()
+        has_raised = False
+        if self._unfinished:
+            _leave_to_finisher(self, min(self._unfinished))
+        else:
+            has_raised = self.raise_if_changed()
         self._release()
         return has_raised
 
@@ -91,17 +97,16 @@ class ActionRow(WatchedRow):
             reservation.release_from_operation(record_id)
 
 
-action_rows: ContextVar[list[ActionRow]] = ContextVar("django_idempotency_action_rows")
-"""The rows of the running action. The first is that of its tag."""
+action_row: ContextVar[ActionRow | None] = ContextVar("django_idempotency_action_row", default=None)
 
 
 def note_reservation(record_id: UUID) -> dict[str, Any]:
     """Reserve the row of the running action for a new operation. Return the terms by which a sweeper finds that row."""
-    rows = action_rows.get([])
-    if not rows:
+    row = action_row.get()
+    if row is None:
         return {}
-    rows[0].reserve(record_id)
-    return {RESERVATION: asdict(rows[0].reservation)}
+    row.reserve(record_id)
+    return {RESERVATION: asdict(row.reservation)}
 
 
 @contextmanager
@@ -111,26 +116,43 @@ def raising_version(claim: PhasedClaim, progress: Progress | None) -> Iterator[B
         yield lambda _status: None
         return
     reservation = Reservation(**progress.terms[RESERVATION])
-    for row in action_rows.get([]):
-        if row.reservation.row == reservation.row:
-            with row.running(claim, reservation) as before_seal:
-                yield before_seal
-            return
+    row = action_row.get()
+    if row is not None and row.reservation.row == reservation.row:
+        with row.running(claim, reservation) as before_seal:
+            yield before_seal
+        return
     with WatchedRow(reservation) as watched:
         version, _ = watched.read()
+
+        def raise_and_release(status: int) -> None:
+            if _finish(claim, reservation, status):
+                watched.spend(version)
+            watched.raise_if_changed()
+            reservation.release_from_operation(claim.row.id)
+
         try:
-            yield partial(_raise_and_release, watched, version, claim.row.id)
-        finally:
-            with suppress(DatabaseFailure):  # A phase may have changed the row, although the operation is unfinished.
-                watched.raise_if_changed()
+            yield raise_and_release
+        except Exception:
+            with suppress(DatabaseFailure):  # It would hide the reason for which the key is held.
+                _leave_to_finisher(watched, claim.row.id)
+            raise
 
 
-def _raise_and_release(watched: WatchedRow, version: int | None, record_id: UUID, status: int) -> None:
-    was_reserved = watched.reservation.mark_finished(record_id)
-    if was_reserved and status < 400:
-        watched.spend(version)
-    watched.raise_if_changed()
-    watched.reservation.release_from_operation(record_id)
+def _leave_to_finisher(watched: WatchedRow, record_id: UUID) -> None:
+    if watched.find_outdated_version() is not None:
+        _note_of_change(watched.reservation, record_id).take(LONGEST_OPERATION)
+
+
+def _note_of_change(reservation: Reservation, record_id: UUID) -> Slot:
+    """This slot is taken if an earlier run has changed the row, and has left its version as it was."""
+    return Slot(reservation.slot_alias, f"changed-{record_id}", record_id)
+
+
+def _finish(claim: PhasedClaim, reservation: Reservation, status: int) -> bool:
+    """Return whether the version must rise, even if this run has not changed the row."""
+    was_reserved = reservation.mark_finished(claim.row.id)
+    was_changed = claim.taken_over is not None and _note_of_change(reservation, claim.row.id).release()
+    return was_changed or (was_reserved and status < 400)
 
 
 def raise_version_of_mark(mark: str) -> None:

@@ -8,7 +8,7 @@ from threading import Barrier
 from unittest.mock import Mock
 
 import pytest
-from django.db import connection, transaction
+from django.db import connection, models, transaction
 from django.db.models import F
 from rest_framework.decorators import action
 from rest_framework.response import Response
@@ -344,3 +344,28 @@ def test_an_action_that_rolls_back_its_check_is_checked_again(model, serve_model
         return Response(view.get_object().save())
 
     assert serve_model(model, ship=ship)("post", "1/ship", if_match='"1"').status_code == 412
+
+
+@pytest.mark.wide
+def test_an_action_that_updates_only_a_child_table_raises_the_version(make_model, serve_model, monkeypatch):
+    gift = make_model("Gift", make_model(), ribbon=models.BooleanField(default=False))
+    monkeypatch.setattr("django_idempotency.claims.watched_rows.apps", gift._meta.apps)
+    monkeypatch.setattr(gift._meta.apps, "get_models", lambda: [gift])
+    gift.objects.create(pk=1)
+    send = serve_model(gift, ship=action_that(lambda *_: gift.objects.update(ribbon=True)))
+    assert send("post", "1/ship")["ETag"] == '"2"'
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+def test_an_action_that_loads_many_objects_takes_a_few_queries_for_each(
+    model, serve_model, django_assert_max_num_queries
+):
+    model.objects.bulk_create(model(pk=pk) for pk in range(2, 101))
+
+    def save_all(view, order):
+        for view.kwargs["pk"] in range(1, 101):
+            view.get_object().save()
+
+    with django_assert_max_num_queries(1000):
+        assert serve_model(model, ship=action_that(save_all))("post", "1/ship").status_code == 200

@@ -1,22 +1,33 @@
 """``If-Match`` on actions that call an operation, whoever finishes it."""
 
+from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
 from django.db import connection
+from rest_framework.response import Response
 
+from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.states import ClaimVersion
+from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import operation
 from django_idempotency.recovery.decisions import resolve_by_person
 from django_idempotency.testing import recover_operations
+from django_idempotency.testing.operations import let_time_pass
 from tests.integration.recovery.test_properties import run_and_kill
 from tests.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
 from tests.support.order_programs import Action, Payment, Shop
-from tests.support.versioned import concurrency_fields, make_model
+from tests.support.versioned import concurrency_fields, make_model, serve_model
 
-__all__ = ["committed", "make_model", "own_flush"]
+from .test_precondition_actions import action_that, model
+
+__all__ = ["committed", "make_model", "model", "own_flush", "serve_model"]
 
 PAYS = Payment(None, "pays", "related row")
 TIMES_OUT = replace(PAYS, bank="times out")
@@ -114,3 +125,41 @@ def test_a_sweeper_raises_the_version_for_an_action_that_is_killed_after_its_pay
     assert [send(shop, "b", plan) for plan in (pay, PATCH)] == [412, 412]
     shop.sweep()
     assert [send(shop, "b", PATCH, tag=1), send(shop, "b", PATCH)] == [412, 200]
+
+
+@pytest.mark.wide
+def test_the_version_stays_until_an_unfinished_payment_has_been_declined(shop):
+    payment = Payment("update rows", "times out and declines", "related row")
+    assert shop.send("a", Action((payment, "show"), "PHASED"), None)[0] == 503
+    assert shop.read_order() == (1, ("old", "a pending"))  # Its last phase may compare the version.
+    shop.let_time_pass()
+    shop.sweep()
+    assert shop.read_order() == (2, ("old", "a pending"))
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("serve_model", [()], indirect=True)
+def test_each_unfinished_operation_of_an_action_keeps_a_second_payment_away(model, serve_model, no_operations):
+    send_mail, charge = Mock(side_effect=[TimeoutError, "sent"]), Mock(side_effect=TimeoutError)
+
+    def declare(name, call):
+        @once(key="{key}")
+        @operation(f"tests.{name}", downstream_takes_keys=True)
+        def run(op, *, key):
+            return op.finish(partial(str, op.call(name, call)))
+
+        return run
+
+    notify, pay = declare("notify", send_mail), declare("pay", charge)
+
+    def notify_and_pay(view, order):
+        with suppress(OutcomeUnknown):
+            notify(key="order")
+        with suppress(OutcomeUnknown):
+            pay(key=view.request.data["card"])
+        return Response(status=503)
+
+    send = partial(serve_model(model, ship=action_that(notify_and_pay)), "post", "1/ship", if_match='"1"')
+    assert send({"card": "first"}).status_code == 503
+    let_time_pass("default", timedelta(hours=1))
+    assert (send({"card": "second"}).status_code, charge.call_count) == (412, 1)
