@@ -20,9 +20,9 @@ from ..models import StagedTask
 from ..storage import sent_tasks, staged_tasks
 from ..storage.errors import error_class
 from ..storage.standbys import require_replicated
+from ..tenants import call_in_schemas
 from .background import BackgroundSender
 from .queues import BrokerUnreachable, Message, UnbuiltMessage, unpack
-from .tenants import call_in_schemas
 from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")

@@ -16,10 +16,10 @@ from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
 from ..storage import staged_tasks
+from ..tenants import pack_schemas
 from .early_tasks import is_staging
 from .queues import pack
 from .sending import Patience, send_committed
-from .tenants import pack_schemas
 
 
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from django.db import connections
 
-from ..scopes import connections_of_tenants
+from .scopes import connections_of_tenants
 
 _Result = TypeVar("_Result")
 
