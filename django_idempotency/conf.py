@@ -168,6 +168,12 @@ SETTINGS: dict[str, Setting] = {
         "replay_headers", None, "Response headers to replay. None: all that describe the result.", kind=tuple
     ),
     "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as compressed.", importable=True),
+    "RENDER_OPERATIONS": Setting(
+        None,
+        boolean,
+        "Send the result of an operation through the renderer of its view. None: no, but log if that would change it.",
+        kind=bool,
+    ),
     "WARN_OF_SECRETS": _policy(
         "warn_of_secrets", True, 'Log a warning if a response with a field such as "token" is stored in clear text.'
     ),

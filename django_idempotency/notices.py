@@ -24,11 +24,18 @@ def warn_once(endpoint: str, template: str, *arguments: object) -> None:
     log_once(template, *arguments)
 
 
-def log_once(template: str, *arguments: object) -> None:
-    """Like ``warn_once``, for what a test may cause on purpose. The test kit does not report it."""
+def log_once(template: str, *arguments: object, example: str = "") -> None:
+    """Like ``warn_once``, for what a test may cause on purpose. The test kit does not report it.
+
+    :param example: a last sentence. It is not remembered, so it may come from a request.
+    """
     message = template % arguments
-    if message not in _logged:
-        _logged.add(message)
+    if message in _logged:
+        return
+    _logged.add(message)
+    if example:
+        logger.warning("%s %s", message, example)
+    else:
         logger.warning(template, *arguments)
 
 

@@ -1,30 +1,79 @@
-"""Carry the schema of django-tenants to whoever sends a task. tenant-schemas-celery reads it from the connection."""
+"""Carry the schema of django-tenants or django-pgschemas to whoever sends a task or finishes an operation."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from typing import Any, TypeVar
 
+from django.apps import apps
+from django.conf import settings
 from django.db import connections
+from django.utils.module_loading import import_string
 
+from .core.contexts import contextmanager
+from .core.errors import NeedsReview
 from .scopes import connections_of_tenants
 
 _Result = TypeVar("_Result")
 
+_PGSCHEMAS = "django_pgschemas"
+"""It stands in the place of an alias, because this package has one schema for all connections."""
+
+
+def read_schemas() -> dict[str, str]:
+    """Return the schema of each connection that has tenants."""
+    if apps.is_installed(_PGSCHEMAS):
+        return {_PGSCHEMAS: import_string("django_pgschemas.schema.get_current_schema")().schema_name}
+    chosen: list[Any] = connections_of_tenants()
+    return {each.alias: each.schema_name for each in chosen if hasattr(each, "set_tenant")}
+
+
+@contextmanager
+def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Iterator[None]:
+    """Enter what :func:`read_schemas` has returned.
+
+    :param must_exist: also give the connection the row of its tenant, as the middleware does.
+    :raises NeedsReview: a schema cannot be entered. The queries would go to the public one instead.
+    """
+    present = read_schemas()
+    with ExitStack() as stack:
+        for alias, schema in schemas.items():
+            if alias not in present:
+                raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {alias!r}")
+            if present[alias] == schema:
+                continue
+            if must_exist:
+                _require_schema(alias, schema)
+            if alias == _PGSCHEMAS:
+                stack.enter_context(import_string("django_pgschemas.schema.Schema").create(schema))
+                continue
+            connection: Any = connections[alias]
+            stack.callback(connection.set_tenant, connection.tenant)
+            connection.set_schema(schema)
+            if must_exist and (tenant := _find_tenant(alias, schema)):
+                connection.set_tenant(tenant)
+        yield
+
+
+def _require_schema(alias: str, schema: str) -> None:
+    connection = connections_of_tenants()[-1] if alias == _PGSCHEMAS else connections[alias]
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1 FROM pg_catalog.pg_namespace WHERE nspname = %s", [schema])
+        if cursor.fetchone() is None:
+            raise NeedsReview(f"the schema {schema!r} of its tenant does not exist any more")
+
+
+def _find_tenant(alias: str, schema: str) -> Any:
+    model: Any = apps.get_model(settings.TENANT_MODEL)  # type: ignore[misc]
+    return model._default_manager.using(alias).filter(schema_name=schema).first()  # noqa: SLF001 - documented
+
 
 def pack_schemas() -> bytes:
-    """Return one line with the schema of each connection."""
-    chosen: list[Any] = connections_of_tenants()
-    return json.dumps({each.alias: each.schema_name for each in chosen if hasattr(each, "set_tenant")}).encode()
+    return json.dumps(read_schemas()).encode()
 
 
 def call_in_schemas(packed: bytes, function: Callable[..., _Result], *args: object) -> _Result:
-    with ExitStack() as stack:
-        for alias, schema in json.loads(packed).items():
-            connection: Any = connections[alias]
-            if connection.schema_name != schema:
-                stack.callback(connection.set_tenant, connection.tenant)
-                connection.set_schema(schema)
+    with in_schemas(json.loads(packed)):
         return function(*args)

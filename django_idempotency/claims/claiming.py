@@ -91,6 +91,7 @@ class Replay:
     """The recorded response to send. The handler must not run."""
 
     response: RecordedResponse
+    is_of_operation: bool = False
 
 
 def claim_key(
@@ -348,7 +349,7 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         from ..compat.records.rules import note_packing
 
         return Replay(note_packing(record.response, attempt.policy))
-    return Replay(unpack_by_operation(record.response, attempt.policy))
+    return Replay(unpack_by_operation(record.response, attempt.policy), record.mode is IdempotencyMode.PHASED)
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:

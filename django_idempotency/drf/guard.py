@@ -48,6 +48,7 @@ from .responses import (
     make_placeholder,
     put_result,
     render_as_view,
+    render_data,
     represent_page,
 )
 
@@ -89,6 +90,7 @@ class Guard(FrameworkAdapter):
         )
         super().__init__(request, args, kwargs, transactions)
         self._view = view
+        self.render = partial(render_data, view)
         self._key_elsewhere = key_elsewhere
         self._sent_method = (request.method or "").lower()
         self._patched = {"initial", "handle_exception"}

@@ -118,6 +118,12 @@ def render_as_view(made: HttpResponse, view: APIView) -> None:
         made.render()
 
 
+def render_data(view: APIView, data: Any, status: int) -> HttpResponse:
+    response = Response(data, status=status, exception=status >= 400)
+    render_as_view(response, view)
+    return response
+
+
 def _find_data_renderer(renderer: BaseRenderer | None, view: APIView) -> BaseRenderer:
     """Return ``renderer``, or the one that the browsable API uses for the representation in a page."""
     if isinstance(renderer, BrowsableAPIRenderer):

@@ -36,6 +36,7 @@ from .problems import problem_response
 from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
+from .results import Render, render_result, warn_if_not_rendered
 from .special_cases import logins  # noqa: F401 - It listens for logins.
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
@@ -61,7 +62,8 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     adapter.prepare_claim(plan, keyed)
     claim = claim_key(keyed, plan.policy, adapter.transactions, wait=plan.double_click_wait)
     if isinstance(claim, Replay):
-        return plan.replay(claim.response, plan.policy, adapter.request)
+        replayed = plan.replay(claim.response, plan.policy, adapter.request)
+        return render_result(replayed, adapter.render, plan.endpoint) if claim.is_of_operation else replayed
     adapter.claim = claim
     del keyed  # It may hold a large body.
 
@@ -83,7 +85,9 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     if operation_response is None:
         return response
     warn_if_secret(plan.endpoint, operation_response, claim)
-    return adapter.put_result(response, build_response(operation_response, adapter.request))
+    sealed = build_response(operation_response, adapter.request)
+    warn_if_not_rendered(sealed, adapter.render, plan.endpoint)
+    return adapter.put_result(response, render_result(sealed, adapter.render, plan.endpoint))
 
 
 class FrameworkAdapter(Reader):
@@ -105,6 +109,8 @@ class FrameworkAdapter(Reader):
     represent: Callable[[HttpResponseBase], HttpResponse] | None = None
     """Returns what is recorded in place of a response that must not be rendered before the commit."""
     put_result = staticmethod(replace_result)
+    render: Render | None = None
+    """Renders data as the view does. None if the framework has no renderers."""
 
     _lifecycle: Lifecycle | None = None
     _nested_once_error: ref[Exception] | None = None

@@ -123,6 +123,8 @@ class Guard(FrameworkAdapter):
     def _claim(self, operation: Operation) -> HttpResponse | None:
         """Return the recorded response, or None if the function must run."""
         setattr(self.request, _APPLIED, self._policy)
+        request, api = self.request, operation.api
+        self.render = lambda data, status: api.create_response(request, data, status=status)
         plan = plan_for(self._policy, self._name, self.request.method or "")
         try:
             return self.enter(plan) if plan else None

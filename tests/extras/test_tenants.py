@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from django.db import connection
@@ -36,3 +37,17 @@ def test_a_user_gets_no_response_of_another_tenant(empty_database, scoped, secon
     assert after_resets.strip() == "400"
     assert in_last_phase == "ann-of-acme"
     assert of_sweeper == "public"
+
+
+@pytest.mark.timeout(900)
+def test_work_ends_the_same_whoever_finishes_it(empty_database, tmp_path):
+    tests = Path(__file__).parent / "tenants" / "finishing.py"
+    options = ["-n0", "-q", "--noconftest", "--tb=short", "-Wdefault", "--ds=tests.extras.tenants.settings"]
+    project = subprocess.run(
+        [sys.executable, "-m", "pytest", *options, str(tests)],
+        env=os.environ | {"DATABASE_URL": empty_database, "BROKER_FOLDER": str(tmp_path)},
+        capture_output=True,
+        check=False,
+        text=True,
+    )
+    assert project.returncode == 0, project.stdout + project.stderr
