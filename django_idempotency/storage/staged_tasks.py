@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
+from random import random
 from uuid import UUID
 
 from django.db import connections, transaction
@@ -14,7 +15,7 @@ from django.db.models.expressions import RawSQL
 from ..models import StagedTask
 from . import store_for
 from .ages import span
-from .base import first_never
+from .base import as_kept, first_never
 from .dialects import Later, Now
 from .layouts import is_flat
 from .standbys import PRIMARY, primaries
@@ -54,18 +55,34 @@ def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID]
     :param without: the names of tasks to skip.
     :param own: take only these tasks, which the caller has staged, unless a sweeper has taken or tried them.
     """
-    wanted = Q(pk__in=own, failures=0, due_at__lte=_in(_LEFT_TO_SENDER)) if own else Q(due_at__lte=Now())
-    due = StagedTask.objects.using(alias).filter(wanted).exclude(name__in=without)
     connection = connections[alias]
-    due = due.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
-    with transaction.atomic(using=alias):
-        rows: list[StagedTask] = list(due.select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
-        _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
+    tasks = StagedTask.objects.using(alias).exclude(name__in=without)
+    tasks = tasks.annotate(primary=RawSQL(PRIMARY if connection.vendor == "postgresql" else "NULL", ()))  # noqa: S611
+    rows = _take_own(alias, tasks.filter(pk__in=own)) if own else _take_unlocked(alias, tasks)
     if rows and is_flat(alias):
         _ask_coordinator(alias)
     elif rows:
         primaries[connection] = vars(rows[0])["primary"]
     return rows
+
+
+def _take_unlocked(alias: str, tasks: QuerySet[StagedTask]) -> list[StagedTask]:
+    with transaction.atomic(using=alias):
+        rows = list(tasks.filter(due_at__lte=Now()).select_for_update(skip_locked=True).order_by("due_at")[:BATCH])
+        _select(alias, rows).update(due_at=_in(_LEFT_TO_SWEEPER))
+    return rows
+
+
+def _take_own(alias: str, tasks: QuerySet[StagedTask]) -> list[StagedTask]:
+    """Use no transaction: a host may freeze the process after its response, and sweepers skip locked rows."""
+    # The random part tells these rows from those that a sweeper takes at the same moment.
+    seconds = store_for(alias).now() + _LEFT_TO_SWEEPER - random()  # noqa: S311 - no secret
+    hidden_until = datetime.fromtimestamp(seconds, timezone.utc)
+    if connections[alias].vendor != "postgresql":  # PostgreSQL would take a naive time for local.
+        hidden_until = as_kept(hidden_until)
+    if not tasks.filter(failures=0, due_at__lte=_in(_LEFT_TO_SENDER)).update(due_at=hidden_until):
+        return []
+    return list(tasks.filter(due_at=hidden_until))
 
 
 def _ask_coordinator(alias: str) -> None:

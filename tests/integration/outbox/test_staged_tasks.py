@@ -271,3 +271,33 @@ def test_the_background_thread_takes_only_its_own_tasks_that_no_sweeper_has():
         own, _ = stage(note, "own"), stage(note, "of another process")
         connection.run_on_commit.clear()
     assert [str(row.pk) for row in staged_tasks.take_due("default", own=[swept, own])] == [own]
+
+
+@pytest.mark.skipif("connection.vendor == 'sqlite'", reason="SQLite has no locks of rows")
+def test_a_sweep_sends_the_tasks_of_a_process_that_is_frozen_while_it_takes_them(crowd):
+    def sweep_later():
+        with transaction.atomic():
+            StagedTask.objects.select_for_update(nowait=True).get()
+        let_time_pass()
+        return send_due("default")
+
+    def freeze(execute, sql, *arguments):
+        result = execute(sql, *arguments)
+        if sql.startswith("UPDATE"):
+            assert crowd.start(sweep_later).result(30) == {"tasks_sent": 1}
+        return result
+
+    staged_id = leave("a")
+    with connection.execute_wrapper(freeze):
+        assert staged_tasks.take_due("default", own=[staged_id]) == []
+    assert delivered == [("a", staged_id)]
+
+
+@pytest.mark.parametrize("zone", ["Asia/Tokyo", "America/Chicago"])
+def test_without_use_tz_a_process_hides_its_own_tasks_for_a_minute(settings, zone):
+    settings.USE_TZ, settings.TIME_ZONE = False, zone
+    with transaction.atomic():
+        staged_id = stage(note, "a")
+        connection.run_on_commit.clear()
+    assert len(staged_tasks.take_due("default", own=[staged_id])) == 1
+    assert StagedTask.objects.filter(due_at__range=(staged_tasks._in(0), staged_tasks._in(60))).exists()
