@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task
 from celery.exceptions import Reject, Retry
-from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.db import connections
 from kombu.exceptions import EncodeError
 
@@ -23,11 +22,11 @@ from ..conf import current
 from ..core.arguments import signature_of
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
-from ..internals.celery import HookedTask, hiding_options, is_shutdown, retry_uncounted
+from ..internals.celery import HookedTask, hiding_options, is_shutdown, read_eta, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
 from ..outbox.celery_messages import COPY_HEADER
-from .reports import ignore_needless_copy
+from .reports import ANSWERED, SENT, ignore_needless_message
 from .retries import COUNTERS, CUT_OFF, Limits, decide_retry
 
 if TYPE_CHECKING:
@@ -82,9 +81,9 @@ class IdempotentTask(HookedTask):
         task = object.__new__(cls)
         run = task.run
         # Around run, because a base class may enter a tenant in __call__, and name it in each message that is sent.
-        task.run = wraps(run)(lambda *args, **kwargs: _unwrap(task._attempt(partial(run, *args, **kwargs))))
+        task.run = wraps(run)(lambda *args, **kwargs: task._unwrap(task._attempt(partial(run, *args, **kwargs))))
         task.run.__signature__ = signature_of(run)  # That of the function has "self", even if it is bound.
-        task.apply_async = task._send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
+        task.apply_async = task.send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
         return task
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -105,7 +104,7 @@ class IdempotentTask(HookedTask):
         try:
             with outage_reported():  # A base class or a decorator may look up the tenant.
                 if is_outermost:
-                    ignore_needless_copy(self.request)
+                    ignore_needless_message(self)
                 return run()
         except IdempotencyError as error:
             if not may_send or not self._may_wait(error):
@@ -118,6 +117,13 @@ class IdempotentTask(HookedTask):
             raise self.retry(exc=RuntimeError(f"{self.name} has raised {error!r}."), **hiding_options(self)) from error
         finally:
             self._send_kept_back()
+
+    def _unwrap(self, result: Any) -> Any:
+        if not isinstance(result, Answer):
+            return result
+        if self.request_stack is not None:
+            setattr(self.request, ANSWERED, True)
+        return result_of(result)
 
     def _may_wait(self, error: IdempotencyError) -> bool:
         """Return ``True`` if a retry should follow ``error``, ``False`` otherwise.
@@ -134,7 +140,7 @@ class IdempotentTask(HookedTask):
             ) from error
         return error.retry_after is not None
 
-    def _send_or_keep_back(self, *args: Any, **options: Any) -> Any:
+    def send_or_keep_back(self, *args: Any, **options: Any) -> Any:
         """Send a message as Celery does, but keep that of a retry back until the function has ended.
 
         An outbox stores messages in the database, and the retry would be rolled back with the writes of the function.
@@ -160,8 +166,8 @@ class IdempotentTask(HookedTask):
             try:
                 send()
             except Exception as error:  # noqa: BLE001 - the reason of what is raised below
-                setattr(self.request, _SENT, _reject(error))
-        if isinstance(rejected := self.request.get(_SENT), Reject):
+                setattr(self.request, SENT, _reject(error))
+        if isinstance(rejected := self.request.get(SENT), Reject):
             raise rejected from rejected.reason
 
     def retry(self, *args: Any, exc: Exception | None = None, **options: Any) -> Any:
@@ -176,7 +182,7 @@ class IdempotentTask(HookedTask):
         return self._retry(*args, exc=exc, **options)
 
     def _retry(self, *args: Any, exc: Exception | None, **options: Any) -> Any:
-        if sent := self.request.get(_SENT):
+        if sent := self.request.get(SENT):
             raise sent  # A second message would double them each round.
         if self.request.is_eager:  # It would be retried without a pause.
             raise exc or self.MaxRetriesExceededError(f"{self.name} is eager, and so it is not retried.")
@@ -201,11 +207,11 @@ class IdempotentTask(HookedTask):
             unraised = super().retry(*args, exc=exc, headers=retry.headers, **options)
         except Retry as sent:
             if not self.request.called_directly:
-                setattr(self.request, _SENT, sent)
+                setattr(self.request, SENT, sent)
             raise
         except Reject as error:
             raise _reject(error.reason) from error
-        setattr(self.request, _SENT, unraised)  # with throw=False
+        setattr(self.request, SENT, unraised)  # with throw=False
         return unraised
 
     def find_resend_limits(self) -> tuple[float, float]:
@@ -234,16 +240,12 @@ class IdempotentTask(HookedTask):
         """Return the seconds until a retry. If it has no pause, it counts as one second, so that retries end."""
         pause = options.get("countdown")
         if not pause and (eta := options.get("eta")):
-            pause = (maybe_make_aware(maybe_iso8601(eta)) - self.app.now()).total_seconds()
+            pause = (read_eta(eta) - self.app.now()).total_seconds()
         elif pause is None:
             pause = self.default_retry_delay
         if isinstance(pause, int | float) and pause > 0:  # Celery itself refuses a text.
             return float(pause)
         return 1.0
-
-
-def _unwrap(result: Any) -> Any:
-    return result_of(result) if isinstance(result, Answer) else result
 
 
 def _is_in_transaction() -> bool:
@@ -260,9 +262,6 @@ def _reject(reason: object) -> Any:
 
 _DEAD_LETTERED = ("x-death", "x-first-death-", "x-last-death-")
 """Celery delays messages for quorum queues by dead-lettering. With these headers, RabbitMQ drops a retry as a cycle."""
-
-_SENT = "idempotency_retry"
-"""The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
 
 _KEPT_BACK = "idempotency_send"
 """The attribute of a task's request with the function that sends the message of its retry."""

@@ -8,17 +8,18 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from celery import signals, states
-from celery.exceptions import Ignore, TimeLimitExceeded
+from celery.exceptions import Ignore, Retry, TimeLimitExceeded
 from django.db import Error as DatabaseFailure, connections
 
 from ..conf import current
-from ..outbox.celery_messages import COPY_HEADER
+from ..internals.celery import is_revoked
+from ..operations.answers import Declined
+from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, find_countdown
 from ..storage import sent_tasks
 from ..storage.connecting import closed_again, drop_if_broken
 from ..storage.errors import error_class
@@ -28,37 +29,48 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("django_idempotency")
 
+SENT = "idempotency_retry"
+"""The attribute of a task's request with the ``Retry`` that was sent, or with a ``Reject`` if that has failed."""
 
-class NeedlessCopy(Ignore):  # type: ignore[misc]
+ANSWERED = "idempotency_answered"
+"""The attribute of a task's request that says that its operation has finished, even if with a refusal."""
+
+
+class NeedlessMessage(Ignore):  # type: ignore[misc]
     """Unlike the project's own ``Ignore``, it says nothing about the task."""
 
 
-def ignore_needless_copy(request: Any) -> None:
-    """:raises NeedlessCopy: this message was sent again, and its task has been reported on or given up since.
+def ignore_needless_message(task: Any) -> None:
+    """:raises NeedlessMessage: it would begin a second series of retries, or run a task that is done."""
+    request = task.request
+    if expected_at := request.get(COPY_HEADER):
+        _require_row(request.id, expected_at=expected_at, resend_at__isnull=False)
+    elif captured_at := request.get(KEPT_HEADER, {}).get(request.id):
+        _pause, longest_wait = task.find_resend_limits()
+        if time.time() - captured_at > longest_wait:  # A copy may have run, and its record may have expired.
+            _require_row(request.id)
 
-    It would begin a second series of retries, or run the task again after its record has expired.
-    """
-    expected_at = request.get(COPY_HEADER)
-    if not expected_at:
-        return
-    for alias in current().DATABASES:
-        if sent_tasks.select(alias, request.id).filter(expected_at=expected_at, resend_at__isnull=False).exists():
-            return
-    raise NeedlessCopy
+
+def _require_row(staged_id: UUID, **conditions: Any) -> None:
+    if not any(sent_tasks.select(alias, staged_id).filter(**conditions).exists() for alias in current().DATABASES):
+        raise NeedlessMessage
 
 
 @signals.task_postrun.connect
 def _report_run(sender: Any, task_id: str, state: str | None, retval: Any, **_: Any) -> None:
-    if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessCopy):
+    if not _is_kept(sender) or sender.request.is_eager or isinstance(retval, NeedlessMessage):
         return
-    if state in (states.SUCCESS, states.IGNORED):
+    retry = sender.request.get(SENT, retval)  # A task may send its retry, and then end in another way.
+    is_refusal = isinstance(retval, Declined) and sender.request.get(ANSWERED)
+    if isinstance(retry, Retry):
+        pause, _longest_wait = sender.find_resend_limits()
+        countdown = retry.when if isinstance(retry.when, int | float) else find_countdown(retry.when)
+        _change_row(task_id, partial(sent_tasks.expect, countdown=float(countdown), pause=pause))
+    elif state in (states.SUCCESS, states.IGNORED) or is_refusal:
         _change_row(task_id, _delete)
-    elif state == states.FAILURE:
+    elif state == states.FAILURE or (state == states.REJECTED and not retval.requeue):
         # Not the text of the error, which may quote arguments.
         _change_row(task_id, partial(sent_tasks.give_up, reason=type(retval).__name__))
-    elif state == states.RETRY:
-        pause, _longest_wait = sender.find_resend_limits()
-        _change_row(task_id, partial(sent_tasks.expect, countdown=_find_countdown(retval), pause=pause))
 
 
 @signals.task_failure.connect
@@ -70,7 +82,9 @@ def _report_time_limit(sender: Any, task_id: str, exception: BaseException, **_:
 
 @signals.task_revoked.connect
 def _report_revocation(sender: Any, request: Any, expired: bool, terminated: bool, **_: Any) -> None:
-    if not _is_kept(sender) or terminated:  # A shutdown can terminate a task too.
+    if not _is_kept(sender):
+        return
+    if terminated and not is_revoked(request.id):  # A shutdown can terminate a task too.
         return
     if expired:
         _change_row(request.id, partial(sent_tasks.give_up, reason="Its message has expired."))
@@ -80,15 +94,6 @@ def _report_revocation(sender: Any, request: Any, expired: bool, terminated: boo
 
 def _is_kept(task: Any) -> bool:
     return hasattr(task, "find_resend_limits") and task.resend_after is not None
-
-
-def _find_countdown(retry: Any) -> float:
-    when = getattr(retry, "when", None)
-    if isinstance(when, datetime):
-        return max(0.0, when.timestamp() - time.time())
-    if isinstance(when, int | float):
-        return float(when)
-    return 0.0
 
 
 def _delete(rows: Tasks) -> int:

@@ -24,6 +24,7 @@ from ..core.wording import in_words, number_of
 from ..discovery.operations import load_operations
 from ..models import IdempotencyKey
 from ..monitoring import history
+from ..outbox.resending import count_overdue
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
@@ -31,7 +32,6 @@ from ..storage.ages import claims_by_id, needs_review, span, stale_for
 from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.sent_tasks import count_overdue
 from ..storage.staged_tasks import is_readable, measure_backlog
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
@@ -182,7 +182,8 @@ def _check_unsent_tasks(alias: str) -> Iterator[CheckMessage]:
         yield build_message(
             "W073",
             f"{alias!r} has {number_of(overdue, 'sent task')} that no worker has reported on in time.",
-            "They wait in a long queue, or are lost. Check that workers and a sweeper run, and keep up.",
+            "They wait in a long queue, or are lost. Check that workers and a sweeper run and keep up, and that "
+            "the workers have registered these tasks.",
         )
 
 

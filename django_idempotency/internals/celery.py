@@ -6,10 +6,12 @@ Nor can it build a message without sending it, which the outbox needs.
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import WorkerShutdown, WorkerTerminate
+from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.common import Broadcast
 from kombu.entity import Exchange, Queue, binding
 from kombu.messaging import Producer
@@ -50,6 +52,19 @@ def is_shutdown(error: BaseException) -> bool:
     """Return ``True`` if the worker is ending. After a signal, its pool exits with that number minus 256."""
     code = getattr(error, "code", None)
     return isinstance(error, WorkerShutdown | WorkerTerminate) or code in range(-255, -191)
+
+
+def is_revoked(task_id: str) -> bool:
+    """Return ``True`` if somebody has told this worker to revoke the task. Only its main process knows."""
+    from celery.worker import state  # A web server needs nothing of a worker.
+
+    return task_id in state.revoked
+
+
+def read_eta(eta: datetime | str) -> datetime:
+    """Read a time as a worker does. Without a zone, it is in UTC, whatever the zone of Django or Celery."""
+    aware: datetime = maybe_make_aware(maybe_iso8601(eta))
+    return aware
 
 
 class _Ignoring(int):

@@ -20,12 +20,18 @@ Publication = dict[str, Any]
 COPY_HEADER = "idempotency_copy"
 """It has the ``expected_at`` of the row, by which a worker can tell that another one has reported since."""
 
+KEPT_HEADER = "idempotency_kept"
+"""It says that a row stays until the task is done, and has ``captured_at`` under the id of the task."""
+
 _SHORT_QUEUE = 10
 
 
 def may_capture_before_commit(task: Any) -> bool:
     """Return ``False`` if an override could take a lock or send by itself, which a rollback would not undo."""
-    methods = (task.apply_async, task.app.send_task)
+    apply_async = task.apply_async
+    if apply_async == getattr(task, "send_or_keep_back", None):  # IdempotentTask passes the call on to its class.
+        apply_async = task.__class__.apply_async  # The task may be a proxy.
+    methods = (apply_async, task.app.send_task)
     if any(hasattr(each, "assert_called") for each in methods):  # A test expects the call after the COMMIT.
         return False
     # The wrappers of tracing packages keep the module of what they wrap.
@@ -70,16 +76,19 @@ def publish(producer: Any, publication: Publication, timeout: float) -> None:
     producer.publish(**arguments)
 
 
+def mark_as_kept(publication: Publication, staged_id: str) -> Publication:
+    return publication | {"headers": {**publication["headers"], KEPT_HEADER: {staged_id: publication["captured_at"]}}}
+
+
 def mark_as_copy(publication: Publication, mark: str) -> Publication:
     return publication | {"headers": {**publication["headers"], COPY_HEADER: mark}}
 
 
-def find_countdown(publication: Publication) -> float:
-    """Return the seconds until a worker may run the task."""
-    eta = publication["headers"].get("eta")
+def find_countdown(eta: datetime | str | None) -> float:
+    """Return the seconds until a worker may run a task."""
     if not eta:
         return 0.0
-    return max(0.0, datetime.fromisoformat(eta).timestamp() - time.time())
+    return max(0.0, celery.read_eta(eta).timestamp() - time.time())
 
 
 def is_queue_short(producer: Any, publication: Publication) -> bool:

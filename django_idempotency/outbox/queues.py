@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from importlib import import_module
 from inspect import Signature, getattr_static
@@ -17,6 +17,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from ..core.arguments import signature_of
+from ..notices import warn_once
 
 _DJANGO = "django"
 _CELERY_CALL = "celery"
@@ -32,6 +33,11 @@ _SOCKET_TIMEOUT = 10.0
 _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}
 # Without a confirmation, sending to RabbitMQ succeeds as soon as the socket has the message.
 _AMQP = {"confirm_publish": True, "read_timeout": _SOCKET_TIMEOUT, "write_timeout": _SOCKET_TIMEOUT}
+
+_NOT_RESENT = (
+    "The task %s is sent without its resend_after, because a copy could run it twice. Give it base=IdempotentTask "
+    'and @once(key="{staged_id}"), or remove resend_after.'
+)
 
 Producers = dict[Any, Any]
 """The connected producer of each Celery app, for one thread."""
@@ -90,7 +96,7 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
 
 def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
     if kind == _CELERY_MESSAGE:
-        return _unpack_celery_message(name, packed)
+        return _unpack_celery_message(name, packed, staged_id)
     if kind == _CELERY_CALL:
         return _unpack_celery_call(name, packed, staged_id)
     if kind == _DJANGO:
@@ -192,7 +198,13 @@ def _find_celery_task(name: str, module: str, attribute: str) -> Any:
     return current_app.tasks[name]
 
 
-def _unpack_celery_message(name: str, packed: bytes) -> Message:
+def _warn_unless_resent(task: Any) -> None:
+    """An error in ``stage()`` would roll back an effect, such as an order that is paid."""
+    if isinstance(getattr(task, "resend_after", None), timedelta) and not hasattr(task, "find_resend_limits"):
+        warn_once(task.name, _NOT_RESENT, task.name)
+
+
+def _unpack_celery_message(name: str, packed: bytes, staged_id: str) -> Message:
     from kombu.utils.json import loads
 
     from . import celery_messages
@@ -201,6 +213,7 @@ def _unpack_celery_message(name: str, packed: bytes) -> Message:
     if not content["publications"]:  # Its base class has dropped it as a duplicate, or sends it in another way.
         return Message(lambda _: None, None)
     task = _find_celery_task(name, *content["path"])
+    _warn_unless_resent(task)
     app = task.app
     if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
         raise ImproperlyConfigured("The task was staged for a broker, but this process has task_always_eager.")
@@ -208,10 +221,12 @@ def _unpack_celery_message(name: str, packed: bytes) -> Message:
     resending = None
     if getattr(task, "resend_after", None) and hasattr(task, "find_resend_limits"):
         first_pause, longest_wait = task.find_resend_limits()
+        # Not stored with the message: a sender whose task has no resend_after deletes the row at once.
+        publications[0] = celery_messages.mark_as_kept(publications[0], staged_id)
         resending = Resending(
             first_pause,
             longest_wait,
-            countdown=celery_messages.find_countdown(publications[0]),
+            countdown=celery_messages.find_countdown(publications[0]["headers"].get("eta")),
             send_copy=partial(_publish_copy, app, publications[0]),
             require_short_queue=partial(_require_short_queue, app, publications[0]),
         )
@@ -225,6 +240,7 @@ def _unpack_celery_call(name: str, packed: bytes, staged_id: str) -> Message | U
 
     call = loads(packed)  # type: ignore[no-untyped-call]
     task = _find_celery_task(name, *call["path"])
+    _warn_unless_resent(task)
     args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
     app, options = task.app, call["options"] | {"task_id": staged_id}
     if app.conf.task_always_eager:

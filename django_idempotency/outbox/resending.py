@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -52,6 +53,28 @@ def resend_overdue(alias: str, *, should_stop: Callable[[], bool] = lambda: Fals
         if should_stop():
             break
     return Counter(tasks_resent=sent) if sent else Counter()
+
+
+def count_overdue(alias: str, *, by: float) -> int:
+    """Count the tasks without a report ``by`` seconds after their ``resend_after``. Workers may discard each copy."""
+    expected = sent_tasks.select_expected(alias, since=by)
+    count = 0
+    for name in expected.values_list("name", flat=True).distinct():
+        pause = _find_first_pause(expected.filter(name=name).first())
+        if pause is None:
+            overdue = sent_tasks.select_overdue(alias, by=by)
+        else:
+            overdue = sent_tasks.select_expected(alias, since=pause + by)
+        count += overdue.filter(name=name).count()
+    return count
+
+
+def _find_first_pause(row: StagedTask | None) -> float | None:
+    with suppress(Exception):  # This process may lack the task, or the key to decrypt it.
+        message = row and read_message(row)[1]
+        if isinstance(message, Message) and message.resending:
+            return message.resending.first_pause
+    return None
 
 
 def _take_copies(alias: str, name: str, *, limit: int) -> list[_Copy]:

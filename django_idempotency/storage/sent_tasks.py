@@ -47,22 +47,24 @@ def give_up(rows: Tasks, reason: str) -> int:
     return rows.update(due_at=as_kept(NEVER), resend_at=None, failures=F("failures") + 1, last_error=reason)
 
 
-def count_overdue(alias: str, *, by: float) -> int:
-    return StagedTask.objects.using(alias).filter(resend_at__lte=Later(Now(), Value(-by))).count()
+def select_expected(alias: str, *, since: float) -> Tasks:
+    """Select the tasks for which a report has been expected for so many seconds, whatever copies were sent."""
+    return StagedTask.objects.using(alias).filter(resend_at__isnull=False, expected_at__lte=Later(Now(), Value(-since)))
+
+
+def select_overdue(alias: str, *, by: float = 0.0) -> Tasks:
+    """Select the tasks whose next copy has been due for so many seconds."""
+    return StagedTask.objects.using(alias).filter(resend_at__lte=Later(Now(), Value(-by)))
 
 
 def find_overdue_names(alias: str) -> list[str]:
-    return list(_select_overdue(alias).values_list("name", flat=True).distinct())
+    return list(select_overdue(alias).values_list("name", flat=True).distinct())
 
 
 def take_overdue(alias: str, name: str, *, limit: int) -> dict[StagedTask, float]:
     """Return tasks with the seconds for which each has been expected, and hide them from other sweepers for a while."""
-    overdue = _select_overdue(alias).filter(name=name).annotate(waited=span(Now(), F("expected_at")))
+    overdue = select_overdue(alias).filter(name=name).annotate(waited=span(Now(), F("expected_at")))
     with transaction.atomic(using=alias):
         rows = list(overdue.select_for_update(skip_locked=True).order_by("resend_at")[:limit])
         wait_longer(StagedTask.objects.using(alias).filter(pk__in=[row.pk for row in rows]), _LEFT_TO_SWEEPER)
     return {row: row.waited.total_seconds() for row in rows}
-
-
-def _select_overdue(alias: str) -> Tasks:
-    return StagedTask.objects.using(alias).filter(resend_at__lte=Now())

@@ -1,20 +1,27 @@
 """Staged tasks with ``resend_after``, on real brokers. The test is the worker, so that it can lose a message."""
 
-from datetime import timedelta
+import time
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone as zones
+from types import SimpleNamespace
 from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
 from celery import Celery
 from celery.app.trace import build_tracer
-from celery.signals import task_revoked
+from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
+from celery.signals import task_failure, task_revoked
+from celery.worker import state
 from django.db.models import F
 from django.urls import reverse
 from django.utils import timezone
 
+from django_idempotency.celery_tasks import reports
 from django_idempotency.checks import find_health_faults
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
+from django_idempotency.operations import Declined, operation
 from django_idempotency.outbox import stage, staging
 from django_idempotency.outbox.sending import Patience
 from django_idempotency.recovery.sweeping import Sweep
@@ -40,11 +47,12 @@ class Worker:
     def fetch(self):
         return eventually(lambda: self.queue.get(no_ack=True), "a message arrives")
 
-    def run(self):
-        message = self.fetch()
+    def run(self, message=None):
+        message = message or self.fetch()
         args, kwargs, _ = message.decode()
         request = {**message.headers, "delivery_info": message.delivery_info}
-        build_tracer(receipt.name, receipt, app=receipt.app)(request["id"], args, kwargs, request)
+        task = receipt.app.tasks[request["task"]]
+        build_tracer(task.name, task, app=task.app)(request["id"], args, kwargs, request)
 
 
 @pytest.fixture
@@ -91,7 +99,7 @@ def test_a_long_queue_gets_one_copy_which_does_nothing_even_after_the_retention(
     for _ in range(12):
         stage(receipt)
     assert sweep_after(60) == 1
-    assert "11 sent tasks" in str(find_health_faults("default"))
+    assert "12 sent tasks" in str(find_health_faults("default"))
     for _ in range(12):
         worker.run()
     IdempotencyKey.objects.all().delete()
@@ -140,11 +148,132 @@ def test_no_copy_is_sent_once_the_record_of_an_unreported_run_may_soon_expire(wo
     assert (sweep_after(13 * 60), measure_backlog("default").failed) == (0, 1)
 
 
-@pytest.mark.parametrize("expired", [False, True])
-def test_a_revoked_or_expired_task_is_not_sent_again(worker, expired):
+def find_fate():
+    if sweep_after(2 * 60):
+        return "copied"
+    if not StagedTask.objects.exists():
+        return "done"
+    return "shown" if measure_backlog("default").failed else "forgotten"
+
+
+def retry_and_ignore():
+    receipt.retry(throw=False)
+    raise Ignore
+
+
+ENDS_IN_THE_TASK = {
+    "success": (lambda: None, "done"),
+    "ignored": (Ignore(), "done"),
+    "replaced": (lambda: receipt.replace(receipt.app.signature("another")), "done"),
+    "failure": (LookupError(), "shown"),
+    "refusal that is not recorded": (Declined(), "shown"),
+    "soft time limit": (SoftTimeLimitExceeded(), "shown"),
+    "no retries left": (lambda: receipt.retry(max_retries=0), "shown"),
+    "rejected": (Reject(requeue=False), "shown"),
+    "requeued": (Reject(requeue=True), "copied"),
+    "retry": (lambda: receipt.retry(), "copied"),  # noqa: PLW0108 - each test has another task
+    "retry without a message": (Retry(), "copied"),
+    "retry, then ignored": (retry_and_ignore, "copied"),
+    "exit": (SystemExit(1), "copied"),
+    "interrupted": (KeyboardInterrupt(), "copied"),
+}
+
+
+@pytest.mark.parametrize("end", ENDS_IN_THE_TASK)
+def test_a_copy_follows_only_if_the_task_has_not_ended_for_good(worker, end):
+    mail.side_effect, fate = ENDS_IN_THE_TASK[end]
+    stage(receipt)
+    with suppress(KeyboardInterrupt):
+        worker.run()
+    assert (mail.call_count, find_fate()) == (1, fate)
+
+
+@pytest.mark.parametrize(
+    ("is_revoked", "how", "fate"),
+    [(True, None, "done"), (True, "terminated", "done"), (True, "expired", "shown"), (False, "terminated", "copied")],
+    ids=["revoked", "revoked while it runs", "expired", "terminated by a shutdown"],
+)
+def test_a_copy_follows_a_revocation_only_if_nobody_has_asked_for_it(worker, monkeypatch, is_revoked, how, fate):
     request = Mock(id=stage(receipt))
-    task_revoked.send(receipt, request=request, expired=expired, terminated=False, signum=None)
-    assert (sweep_after(60), StagedTask.objects.count()) == (0, expired)
+    monkeypatch.setattr(state, "revoked", {request.id} if is_revoked else set())
+    task_revoked.send(receipt, request=request, expired=how == "expired", terminated=how == "terminated", signum=None)
+    assert find_fate() == fate
+
+
+@pytest.mark.parametrize(("error", "fate"), [(WorkerLostError, "copied"), (TimeLimitExceeded, "shown")])
+def test_a_copy_follows_a_killed_process_unless_its_time_was_over(worker, error, fate):
+    task_failure.send(receipt, task_id=stage(receipt), exception=error())
+    assert find_fate() == fate
+
+
+def test_a_task_whose_operation_has_recorded_a_refusal_is_done(worker, no_operations, monkeypatch):
+    @once(key="{staged_id}", name=f"tests.{uuid4().hex}")
+    @operation("tests.renew")
+    def renew(op, *, staged_id):
+        return op.finish(mail, status=402)
+
+    task = receipt.app.task(renew, base=IdempotentTask, shared=False, lazy=False, resend_after=timedelta(minutes=5))
+    monkeypatch.setitem(globals(), "renew", task)
+    stage(task)
+    worker.run()
+    assert (mail.call_count, find_fate()) == (1, "done")
+
+
+@pytest.fixture
+def two_days_later(monkeypatch):
+    monkeypatch.setattr(reports, "time", SimpleNamespace(time=lambda: time.time() + 2 * 86_400))
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+def test_a_message_that_arrives_after_its_copy_and_the_retention_does_nothing(worker, two_days_later, retries):
+    mail.side_effect = [OSError] * retries + [None, None]
+    stage(receipt)
+    for _ in range(retries):
+        worker.run()
+    prefetched = worker.fetch()
+    assert sweep_after(2 * 60) == 1
+    worker.run()
+    IdempotencyKey.objects.all().delete()
+    worker.run(prefetched)
+    assert mail.call_count == retries + 1
+
+
+def test_a_message_that_arrives_after_its_task_was_given_up_still_runs(worker, two_days_later):
+    stage(receipt)
+    sweep_after(48 * 60)
+    worker.run()
+    assert (mail.call_count, StagedTask.objects.count()) == (1, 0)
+
+
+@pytest.mark.parametrize("resend_after", [5, 120])
+def test_a_task_whose_copies_are_discarded_is_reported_15_minutes_after_it_was_overdue(worker, resend_after):
+    receipt.resend_after = timedelta(minutes=resend_after)
+    stage(receipt)
+    for minutes in (resend_after + 1, 7, 6):
+        sweep_after(minutes)
+        assert "W073" not in str(find_health_faults("default"))
+    sweep_after(2)
+    assert "1 sent task" in str(find_health_faults("default"))
+
+
+def test_an_overdue_task_that_the_check_cannot_import_is_reported(worker):
+    stage(receipt)
+    StagedTask.objects.update(name="gone", expected_at=timezone.now() - timedelta(hours=1))
+    assert "W073" not in str(find_health_faults("default"))
+    StagedTask.objects.update(resend_at=F("expected_at"))
+    assert "1 sent task" in str(find_health_faults("default"))
+
+
+@pytest.mark.parametrize("zone", ["Asia/Tokyo", "America/Chicago"])
+@pytest.mark.parametrize("is_retry", [False, True])
+def test_an_eta_without_a_time_zone_is_in_utc_as_for_celery(worker, settings, zone, is_retry):
+    settings.TIME_ZONE = zone
+    eta = datetime.now(zones.utc).replace(tzinfo=None) + timedelta(hours=1)
+    mail.side_effect = lambda: receipt.retry(eta=eta)
+    stage(receipt if is_retry else receipt.s().set(eta=eta))
+    if is_retry:
+        worker.run()
+    assert [sweep_after(60), sweep_after(6)] == [0, 1]
 
 
 def test_a_copy_begins_no_second_series_of_retries(worker):

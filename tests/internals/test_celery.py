@@ -1,9 +1,14 @@
 import signal
 import sys
+from types import SimpleNamespace
+from unittest.mock import Mock
+from uuid import uuid4
 
 import pytest
 from billiard import common
 from celery import Celery
+from celery.worker.control import revoke
+from celery.worker.request import Request
 from kombu import Exchange, Queue, binding
 from kombu.transport.native_delayed_delivery import calculate_routing_key
 from kombu.utils import json
@@ -12,7 +17,9 @@ from django_idempotency.internals.celery import (
     HookedTask,
     RecordingProducer,
     describe_entity,
+    is_revoked,
     is_shutdown,
+    read_eta,
     restore_entity,
     retry_uncounted,
     shorten_delay,
@@ -55,6 +62,22 @@ def test_recording_a_message_does_not_subscribe_to_its_result(ignored, monkeypat
     recorder.apply_async((), {}, {})
     assert recorder.published[0]["headers"]["ignore_result"] is ignored
     assert not recorder.connection.connected
+
+
+def test_a_worker_knows_the_ids_that_it_was_told_to_revoke():
+    task_id = str(uuid4())
+    assert not is_revoked(task_id)
+    revoke(Mock(app=bound_task().app), task_id, terminate=True)
+    assert is_revoked(task_id)
+
+
+@pytest.mark.parametrize("enable_utc", [False, True])
+@pytest.mark.parametrize("eta", ["2030-01-01T12:00:00", "2030-01-01T12:00:00+02:00"])
+def test_an_eta_is_read_as_a_worker_reads_it(eta, enable_utc):
+    task = bound_task(timezone="Asia/Tokyo", enable_utc=enable_utc)
+    headers = {"id": "1", "task": task.name, "eta": eta}
+    message = SimpleNamespace(headers=headers, body=((), {}, {}), delivery_info={}, properties={})
+    assert read_eta(eta) == Request(message, app=task.app, task=task, decoded=True).eta
 
 
 def test_a_queue_is_restored_with_its_arguments_and_bindings():

@@ -2,17 +2,20 @@
 
 import time
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
-from celery import Celery, Task
+from celery import Celery, Task, signals
 from django.db import connection, transaction
 
+from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import queues, sending, stage, staging
 from django_idempotency.storage import staged_tasks
+from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
@@ -50,6 +53,20 @@ def without_options(order): ...
 def putting_off(order): ...
 
 
+@app.task(shared=False, base=IdempotentTask)
+@once(key="{order}")
+def idempotent(order): ...
+
+
+@app.task(shared=False, base=type("Both", (IdempotentTask, Locking), {}))
+@once(key="{order}")
+def idempotent_locking(order): ...
+
+
+@app.task(shared=False, resend_after=timedelta(minutes=5))
+def without_base(order): ...
+
+
 @pytest.fixture(autouse=True)
 def fresh(monkeypatch):
     monkeypatch.setattr(sending, "_avoided_until", {})
@@ -76,13 +93,36 @@ def sweep():
     return sending.send_due("default")
 
 
-@pytest.mark.parametrize("task", [locking, without_options])
+@pytest.mark.parametrize("task", [locking, without_options, idempotent_locking])
 def test_an_override_sends_nothing_for_a_rollback_and_one_task_for_the_retry(task):
     for rolls_back in (True, False):
         with transaction.atomic():
             stage(task, 1)
             transaction.set_rollback(rolls_back)
         assert len(receive()) == (0 if rolls_back else 1)
+
+
+def test_the_message_of_an_idempotent_task_is_built_where_it_is_staged(request):
+    def attach(headers, **_):
+        headers["user"] = user.get()
+
+    signals.before_task_publish.connect(attach)
+    request.addfinalizer(partial(signals.before_task_publish.disconnect, attach))
+    with transaction.atomic():
+        for name in ("north", "south"):
+            user.set(name)
+            stage(idempotent, name)
+    sending._background().wait(30)
+    assert [each.headers["user"] for each in receive()] == ["north", "south"]
+
+
+def test_resend_after_without_idempotent_task_is_warned_of_once_and_the_task_is_sent(caplog):
+    for task in (without_base, without_base, idempotent):
+        stage(task, 1)
+    [warning] = caplog.messages
+    assert "without_base is sent without its resend_after" in warning
+    assert "base=IdempotentTask" in warning
+    assert len(receive()) == 3
 
 
 def test_a_base_class_may_drop_a_duplicate():
