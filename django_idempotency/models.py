@@ -1,4 +1,4 @@
-"""The tables: keys, staged tasks, counts of outcomes, and ages of the oldest claims in flight."""
+"""The tables: keys, deadlines, staged tasks, counts of outcomes, and ages of the oldest claims in flight."""
 
 from __future__ import annotations
 
@@ -148,6 +148,26 @@ class OldestInFlight(models.Model):
 
     def __str__(self) -> str:
         return f"{self.minute:%Y-%m-%d %H:%M} {self.endpoint}: {self.seconds} s"
+
+
+class Deadline(models.Model):
+    """When a call that was turned away is given up. An index on the keys would make each request pay for this order.
+
+    A row has the id of its claim, and may outlive it. Times are seconds since the epoch, by the clock of the database.
+    """
+
+    id = models.UUIDField(primary_key=True, editable=False)
+    system = models.CharField(max_length=190)
+    due_at = models.FloatField()
+    give_up_at = models.FloatField()
+
+    class Meta:
+        db_table = "idempotency_deadline"
+        default_permissions = ()
+        indexes: ClassVar = [models.Index(name="idempotency_deadline_order", fields=["system", "give_up_at", "due_at"])]
+
+    def __str__(self) -> str:
+        return f"{self.system} {self.id}"
 
 
 class StagedTask(models.Model):

@@ -246,7 +246,7 @@ def _report_missing(alias: str, missing: Iterable[str]) -> Iterator[CheckMessage
         f"{alias!r} lacks {', '.join(missing)}.",
         "The migrations create them. Restore dumps with their "
         "functions. If a dump was restored without the table of keys, drop idempotency_outcome_count, "
-        "idempotency_staged_task (keep a copy of its rows) and "
+        "idempotency_deadline, idempotency_staged_task (keep a copy of its rows) and "
         f"idempotency_oldest_in_flight if they exist. Run manage.py migrate --fake {_APP} zero --database {alias}, and "
         f"then migrate {_APP} --database {alias}.",
     )

@@ -36,10 +36,13 @@ class UnexecutedCall(LoggableError):
     hold_cause = Cause.NOT_EXECUTED
     names_step = True
 
-    def __init__(self, call: Step, error: Exception, backoff: float) -> None:
+    def __init__(self, call: Step, error: Exception, backoff: float, give_up_at: float) -> None:
         why = f" ({describe(error)})" if error.__cause__ else ""
         super().__init__(f"{name_step(call)} was not executed{why}, and will be tried again")
         self.__cause__, self.backoff = error, backoff
+        self.system = call.system
+        self.give_up_at = give_up_at
+        """In seconds since the epoch. Infinite if the call is never given up."""
 
 
 class TurnedAway(LoggableError):

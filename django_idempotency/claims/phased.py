@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from math import inf
 from typing import Any
 from uuid import UUID, uuid5
 
@@ -35,6 +36,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
 from ..failpoints import hit_failpoint
 from ..internals.django import db
+from ..storage import backlog
 from ..storage.connecting import repeat_if_broken
 from ..storage.errors import is_connection_failure, may_be_idle_timeout
 from ..storage.standbys import require_replicated
@@ -479,6 +481,11 @@ class PhasedClaim(CommittedClaim):
         """Hold the key until the next attempt at a call is due. Nothing is under way, so a sweeper need not wait."""
         self.end_lease_in(reason.backoff)
         self.hold(self.explain(reason))
+        if self.progress is not None and reason.give_up_at < inf:
+            system = backlog.name_system(self.progress.operation, reason.system)
+            backlog.record_deadline(
+                self.store.alias, self.row.id, system, give_up_at=reason.give_up_at, backoff=reason.backoff
+            )
 
     def end_lease_in(self, seconds: float) -> None:
         """Keep retries and sweepers away for so long. Then the claim is stale at once, unless a call may arrive yet."""

@@ -51,7 +51,8 @@ def attempt_call(
         if call.done:  # by an answer from outside
             return call
         backoff = find_backoff(options, call, now=now, at_least=error.retry_after)
-        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call, error, backoff))
+        give_up_at = now + time_until_given_up(options, call, now=now)
+        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call, error, backoff, give_up_at))
     except MayNotSendAgain as error:
         claim.note_doubt(error)
         raise

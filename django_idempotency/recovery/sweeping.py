@@ -102,6 +102,7 @@ def prepare(alias: str) -> None:
     repeat_if_broken(connections[alias], partial(_require_writable, alias))
     _record_history(alias)
     backlog.add_atomic_claims(alias)
+    backlog.delete_past_deadlines(alias)
     # Reported even if nothing is stale: ``status`` has to know that a sweeper runs.
     report(RequestOutcome.SWEEP, alias, using=alias)
     reset_connections()

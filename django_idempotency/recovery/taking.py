@@ -38,8 +38,7 @@ class DueClaims:
 
     def _take_urgent(self, owner_token: UUID, lease: float) -> Record | None:
         if self._options and time.monotonic() >= self._next_look:
-            give_up_after = {name: each.give_up_after.total_seconds() for name, each in self._options.items()}
-            self._urgent = backlog.find_urgent(self.alias, self.system, give_up_after)
+            self._urgent = backlog.find_urgent(self.alias, self.system)
             self._next_look = time.monotonic() + _LOOK_EVERY
         # Other sweepers have the same list. After each claim that one of them has got, choose from more of it.
         for among in (1, 4, 16, 64, 256):

@@ -7,32 +7,37 @@ A system is a text: "system:bank" if the open call has a ``System``, or else "op
 
 from __future__ import annotations
 
+import logging
 import random
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from django.db import OperationalError, connections, transaction
+from django.db import Error as DatabaseFailure, OperationalError, connections, transaction
+from django.db.models import QuerySet
 
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.states import IdempotencyMode, Record
-from ..internals.django.querysets import read_uncached
+from ..internals.django.querysets import delete_without_signals, read_uncached
+from ..models import Deadline
 from . import store_for
 from .ages import claims_by_id, claims_in_flight, is_paused, is_stale, needs_review
 from .backlog_sql import choose_fragments
 from .base import NEVER, skip_unreadable
-from .dialects import DIALECTS, Now
-from .errors import sqlstate
+from .dialects import Now
+from .errors import error_class, sqlstate
 from .transaction_state import not_left_open
+
+logger = logging.getLogger("django_idempotency")
 
 NO_OPERATION = ""
 
 _CANDIDATES = (10, 100, 1000)
 """How many claims a sweeper tries. It reads more of them if others have taken or locked them all."""
 
-_SEARCHED_AT_EACH_END = 500
+_URGENT_AT_ONCE = 100
 
 _URGENT_WITHIN = 12 * 3600
 """Seconds. A later deadline must not push back calls without an answer, whose resending ends after about 18 hours."""
@@ -100,24 +105,38 @@ def take_due(alias: str, system: str, owner_token: UUID, *, lease: float, place:
     return None
 
 
-def find_urgent(alias: str, system: str, give_up_after: Mapping[str, float]) -> list[UUID]:
-    """Return due claims whose call can still be saved from being given up, the nearest deadline first.
+def record_deadline(alias: str, record_id: UUID, system: str, *, give_up_at: float, backoff: float) -> None:
+    """Let :func:`find_urgent` find a claim whose call was turned away. Call this after its lease has been set."""
+    with _using_deadlines(alias) as deadlines:
+        values = {"system": system, "give_up_at": give_up_at, "due_at": store_for(alias).now() + backoff}
+        if not deadlines.filter(id=record_id).update(**values):
+            deadlines.bulk_create([Deadline(id=record_id, **values)])
 
-    No index knows the deadlines, so this looks among the claims that became due first and last.
 
-    :param give_up_after: the seconds, for each operation.
-    """
+def find_urgent(alias: str, system: str) -> list[UUID]:
+    """Return some due claims whose call can still be saved from being given up, the nearest deadline first."""
     now = store_for(alias).now()
-    deadlines = {}
-    with _in_index_order(alias):
-        for reverse in (False, True):
-            rows = _read(alias, _TURNED_AWAY, reverse=reverse, system=system, now=now, limit=_SEARCHED_AT_EACH_END)
-            for record_id, operation, since in rows:
-                if since is not None and operation in give_up_after:
-                    deadlines[record_id] = since + give_up_after[operation]
-    urgent = [record_id for record_id, deadline in deadlines.items() if now < deadline < now + _URGENT_WITHIN]
-    urgent.sort(key=lambda record_id: deadlines[record_id])
-    return [UUID(str(record_id)) for record_id in urgent[:_SEARCHED_AT_EACH_END]]
+    urgent: list[UUID] = []
+    with _using_deadlines(alias) as deadlines:
+        near = deadlines.filter(system=system, due_at__lte=now, give_up_at__range=(now, now + _URGENT_WITHIN))
+        while not urgent:
+            with _in_index_order(alias):
+                ids = read_uncached(near.order_by("give_up_at").values_list("id", flat=True)[:_URGENT_AT_ONCE])
+            if not ids:
+                break
+            turned_away = claims_by_id(alias, ids).filter(is_stale(), stale_after=0)
+            due = set(read_uncached(turned_away.values_list("id", flat=True)))
+            urgent = [record_id for record_id in ids if record_id in due]
+            # The others have had another attempt. If that is turned away too, it records the deadline again.
+            if others := set(ids) - due:
+                delete_without_signals(near.filter(id__in=others))
+    return urgent
+
+
+def delete_past_deadlines(alias: str) -> None:
+    """This reads all deadlines, so call it once for a whole sweep."""
+    with _using_deadlines(alias) as deadlines:
+        delete_without_signals(deadlines.filter(give_up_at__lt=store_for(alias).now()))
 
 
 def sample_paused(alias: str, system: str, *, limit: int) -> list[Record]:
@@ -163,7 +182,7 @@ def resume_claims(alias: str, owners: Mapping[UUID, UUID]) -> list[UUID]:
     return unchanged
 
 
-def is_write_conflict(error: OperationalError) -> bool:
+def is_write_conflict(error: DatabaseFailure) -> bool:
     """Return whether a transaction has failed for a changed row, or for a write on another node of Galera."""
     return sqlstate(error) in {"40001", "40P01"}
 
@@ -199,15 +218,6 @@ SELECT {due_at}, id, coalesce(stale_after, %(stale_after)s) FROM {backlog}
     AND {waits_for} = %(system)s AND {is_paused} = %(is_paused)s AND {due_at} BETWEEN %(since)s AND %(now)s
     AND (stale_after IS NOT NULL OR {lease_end} + %(stale_after)s <= %(now)s)
 ORDER BY {due_at} {direction} LIMIT %(limit)s
-"""
-
-# A claim whose call was turned away has no stale_after. That is faster to test than its steps.
-_TURNED_AWAY = """
-SELECT id, operation, {turned_away_since} FROM (
-    SELECT id, operation, steps, stale_after FROM {backlog}
-        AND {waits_for} = %(system)s AND {is_paused} = 0 AND {due_at} <= %(now)s
-    ORDER BY {due_at} {direction} LIMIT %(limit)s
-) AS due WHERE stale_after = 0
 """
 
 _PAUSED = """
@@ -258,6 +268,17 @@ def _read_claims(alias: str, ids: Iterable[UUID]) -> list[Record]:
 
 
 @contextmanager
+def _using_deadlines(alias: str) -> Iterator[QuerySet[Deadline]]:
+    """Deadlines only decide the order. If they fail, as for a role without rights on their table, the work goes on."""
+    try:
+        with not_left_open(connections[alias]):
+            yield Deadline.objects.using(alias)
+    except DatabaseFailure as error:
+        if not is_write_conflict(error):
+            logger.warning("Near deadlines may not go first: idempotency_deadline on %r: %s", alias, error_class(error))
+
+
+@contextmanager
 def _in_index_order(alias: str) -> Iterator[None]:
     """Keep PostgreSQL from reading and sorting all claims. By statistics from before an outage, that looks cheap."""
     connection = connections[alias]
@@ -277,11 +298,7 @@ def _in_index_order(alias: str) -> Iterator[None]:
 
 
 def _read(alias: str, query: str, *, reverse: bool = False, **arguments: Any) -> list[Any]:
-    statement = query.format(
-        direction="DESC" if reverse else "ASC",
-        turned_away_since=DIALECTS[connections[alias].vendor].turned_away_since.format("steps"),
-        **choose_fragments(alias),
-    )
+    statement = query.format(direction="DESC" if reverse else "ASC", **choose_fragments(alias))
     with connections[alias].cursor() as cursor:
         cursor.execute(statement, arguments)
         return list(cursor.fetchall())

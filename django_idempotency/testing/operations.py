@@ -20,6 +20,7 @@ from ..core.progress import Progress
 from ..core.scope import build_scope, endpoint_name
 from ..core.states import ClaimVersion
 from ..functions import run_under_key
+from ..models import Deadline
 from ..operations import Answer, Operation
 from ..operations.answers import RUN, read_body
 from ..recovery.settling import SweptClaim, sweep_claim
@@ -88,6 +89,8 @@ def let_time_pass(alias: str, duration: timedelta) -> None:
         held_at=F("held_at") - duration,
     )
     claims.exclude(needs_review()).update(sweep_after=F("sweep_after") - duration)
+    seconds = duration.total_seconds()
+    Deadline.objects.using(alias).update(due_at=F("due_at") - seconds, give_up_at=F("give_up_at") - seconds)
     for record_id in claims.values_list("pk", flat=True):
         record = store_for(alias).find(record_id)
         if record is None or record.progress is None:

@@ -20,7 +20,7 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.core.operations import registry
 from django_idempotency.core.states import ClaimRow, IdempotencyMode, Record
 from django_idempotency.functions import once
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import Deadline, IdempotencyKey
 from django_idempotency.operations import Answer, Operation, operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome, SweptClaim
@@ -43,6 +43,7 @@ class Workshop:
         self._ask("CREATE TABLE IF NOT EXISTS effect (memo text)")
         self._ask("DELETE FROM effect")
         IdempotencyKey.objects.using(alias).filter(state="in_flight").delete()
+        Deadline.objects.using(alias).all().delete()
 
     # What operations are made of.
 

@@ -12,11 +12,13 @@ from uuid import uuid4
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections
+from django.db.models import F
 from django.utils import timezone
 
 from django_idempotency import tasks
 from django_idempotency.claims import slots
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
+from django_idempotency.models import Deadline
 from django_idempotency.operations import Declined, NotExecuted, System
 from django_idempotency.recovery import pauses, sweeping, taking, time_limit
 from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
@@ -26,7 +28,8 @@ from django_idempotency.storage import backlog
 from django_idempotency.storage.ages import claims_in_flight
 from django_idempotency.storage.causes import SLOT_SCOPE
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.backends import on_both_stores, on_postgres
+from tests.support.backends import SERVER, on_both_stores, on_postgres
+from tests.support.backlogs import copy_claim
 
 pytestmark = pytest.mark.wide
 
@@ -174,25 +177,25 @@ class TestWidth:
         assert (round(clock.now), start.call_count) == (3, 2)
 
 
+def declare_at_bank(workshop, bank, **options):
+    def pay(op, number):
+        with suppress(Declined):
+            op.call("charge", lambda _: bank(options), system=System("bank"))
+        return op.finish(dict)
+
+    return workshop.declare(pay, downstream_takes_keys=True, systems=[System("bank")], **options)
+
+
 @on_both_stores
 class TestDeadlines:
-    def declare(self, workshop, bank, **options):
-        def pay(op, number):
-            with suppress(Declined):
-                op.call("charge", lambda _: bank(options), system=System("bank"))
-            return op.finish(dict)
-
-        return workshop.declare(pay, downstream_takes_keys=True, systems=[System("bank")], **options)
-
     @pytest.mark.parametrize("by_helper", [False, True])
-    def test_the_nearest_deadline_goes_ahead_of_an_older_backlog(self, workshop, monkeypatch, by_helper):
-        monkeypatch.setattr(backlog, "_SEARCHED_AT_EACH_END", 4)
+    def test_the_nearest_deadline_goes_ahead_of_an_older_backlog(self, workshop, by_helper):
         bank = Mock(side_effect=TimeoutError, return_value="paid")
-        begin(workshop, self.declare(workshop, bank), 10)
+        begin(workshop, declare_at_bank(workshop, bank), 10)
         bank.side_effect = NotExecuted
         soon, later = {"give_up_after": timedelta(minutes=10)}, {"give_up_after": timedelta(hours=1)}
         for options in (later, soon, later):
-            begin(workshop, self.declare(workshop, bank, **options), 1)
+            begin(workshop, declare_at_bank(workshop, bank, **options), 1)
         bank.reset_mock(side_effect=True)
         if by_helper:
             list(help_with(sweeping.Assignment(workshop.alias, "system:bank", 0.0, 60)))
@@ -200,11 +203,46 @@ class TestDeadlines:
             run(workshop)
         assert [call.args[0] for call in bank.mock_calls] == [soon, later, later] + [{}] * 10
 
+    def test_checkouts_that_their_clients_have_finished_do_not_hide_one_that_waits(self, workshop, monkeypatch):
+        monkeypatch.setattr(backlog, "_URGENT_AT_ONCE", 1)
+        bank = Mock(side_effect=NotExecuted, return_value="paid")
+        begin(workshop, declare_at_bank(workshop, bank, give_up_after=timedelta(days=1)), 1)
+        begin(workshop, retried := declare_at_bank(workshop, bank), 1)
+        bank.side_effect = [None, NotExecuted, None]
+        workshop.run(retried, number=0)
+        begin(workshop, declare_at_bank(workshop, bank, give_up_after=timedelta(hours=1)), 1)
+        workshop.sweep(limit=1)
+        bank.assert_called_with({"give_up_after": timedelta(hours=1)})
+        assert bank.call_count == 5
+
+    def test_a_sweep_deletes_the_deadlines_that_have_passed(self, workshop):
+        bank = Mock(side_effect=NotExecuted)
+        begin(workshop, declare_at_bank(workshop, bank), 1)
+        begin(workshop, declare_at_bank(workshop, bank, give_up_after=timedelta(days=1)), 1)
+        let_time_pass(workshop.alias, timedelta(hours=1))
+        workshop.sweep()
+        assert Deadline.objects.using(workshop.alias).get().id == workshop.row().id
+
+    def test_without_the_table_of_deadlines_a_call_is_finished_and_the_log_says_so(self, workshop, caplog):
+        def rename(old, new):
+            with connections[workshop.alias].cursor() as cursor:
+                cursor.execute(f"ALTER TABLE {old} RENAME TO {new}")
+
+        rename("idempotency_deadline", "out_of_reach")
+        try:
+            with pytest.raises(OutcomeUnknown):
+                workshop.run(declare_at_bank(workshop, Mock(side_effect=[NotExecuted, "paid"])), number=0)
+            workshop.lapse()
+            assert workshop.sweep_outcomes() == [SweepOutcome.FINISHED]
+        finally:
+            rename("out_of_reach", "idempotency_deadline")
+        assert "Near deadlines may not go first" in caplog.text
+
     def test_urgent_keys_that_are_always_turned_away_do_not_block_the_backlog(self, workshop):
         bank = Mock(side_effect=TimeoutError)
-        begin(workshop, self.declare(workshop, bank), 3)
+        begin(workshop, declare_at_bank(workshop, bank), 3)
         bank.side_effect = NotExecuted
-        begin(workshop, self.declare(workshop, bank, give_up_after=timedelta(hours=1)), 3)
+        begin(workshop, declare_at_bank(workshop, bank, give_up_after=timedelta(hours=1)), 3)
 
         def throttle_one_account(options):
             if options:
@@ -221,8 +259,8 @@ class TestDeadlines:
             return out.getvalue()
 
         bank = Mock(side_effect=NotExecuted)
-        begin(workshop, self.declare(workshop, bank), 2)
-        begin(workshop, self.declare(workshop, bank, give_up_after=timedelta(hours=1)), 1)
+        begin(workshop, declare_at_bank(workshop, bank), 2)
+        begin(workshop, declare_at_bank(workshop, bank, give_up_after=timedelta(hours=1)), 1)
         assert "within five minutes, unless they get through: 2." in status()
         heard = []
 
@@ -233,6 +271,27 @@ class TestDeadlines:
         let_time_pass(workshop.alias, timedelta(hours=1))
         assert run(workshop) == {"finished": 3}
         assert len(heard) == 3
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("backend", [SERVER], indirect=True)
+def test_150_checkouts_are_paid_before_the_2850_renewals_among_which_they_wait(workshop):
+    bank = Mock(side_effect=NotExecuted, return_value="paid")
+    five_minutes = {"give_up_after": timedelta(minutes=5)}
+    checkout = declare_at_bank(workshop, bank, **five_minutes)
+    renewal = declare_at_bank(workshop, bank, give_up_after=timedelta(days=1))
+    for number in range(150):
+        for called in (checkout, renewal):
+            workshop.key = str(uuid4())
+            with pytest.raises(OutcomeUnknown):
+                workshop.run(called, number=number)
+        copy_claim(workshop.alias, workshop.record(renewal).id, workshop.derived_key(renewal, "charge"), 18)
+    workshop.change(lease_expires_at=F("lease_expires_at") - timedelta(seconds=2))
+    Deadline.objects.using(workshop.alias).update(due_at=F("due_at") - 2)
+    assert backlog.count_due(workshop.alias, "system:bank", limit=9999) == 3000
+    bank.reset_mock(side_effect=True)
+    workshop.sweep(limit=150)
+    assert [call.args[0] for call in bank.mock_calls] == [five_minutes] * 150
 
 
 class TestPauses:

@@ -9,7 +9,7 @@ from django.db import connections
 from django_idempotency.core.operations import Happened
 from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import IdempotencyMode
-from django_idempotency.models import IdempotencyKey
+from django_idempotency.models import Deadline, IdempotencyKey
 from django_idempotency.recovery.outside_answers import answer_call
 from django_idempotency.storage import backlog
 from django_idempotency.storage.layouts import adapt_after_migrate
@@ -215,3 +215,20 @@ def test_few_rows_are_read_beside_thousands_of_claims(own_table, others, statist
     read = {name: count_rows_read(keys, act) for name, act in actions.items()}
     assert {name: rows for name, rows in read.items() if rows > 150} == {}
     assert count_rows_read(keys, lambda: backlog.list_due(alias, limit=1)) > 2000, "the counter sees a scan"
+
+
+@pytest.mark.parametrize("seconds_left", [-60.0, 3600.0, 86_400.0])
+def test_the_search_for_near_deadlines_reads_few_of_thousands(own_table, monkeypatch, seconds_left):
+    monkeypatch.setattr(backlog, "_URGENT_AT_ONCE", 10)
+    keys, alias = own_table, own_table.alias
+    now = keys.store.now()
+    step = call(not_executed=1)
+    copy_claim(alias, waiting(keys, step).id, step.key, 2000)
+    claims = IdempotencyKey.objects.using(alias)
+    claims.update(stale_after=0.0)
+    nearest, *others = claims.values_list("id", flat=True)
+    deadlines = Deadline.objects.using(alias)
+    system = str(uuid4())  # The index may still have the deleted rows of another test.
+    deadlines.bulk_create(Deadline(each, system, due_at=0.0, give_up_at=now + seconds_left) for each in others)
+    backlog.record_deadline(alias, nearest, system, give_up_at=now + 1800, backoff=0.0)
+    assert count_rows_read(keys, lambda: backlog.find_urgent(alias, system)[0] == nearest) <= 150

@@ -197,7 +197,7 @@ def test_after_a_restore_without_the_tables_it_applies_again(lab):
     """``pg_dump`` cannot leave out functions."""
     made = objects(lab)
     lab.do("DROP TABLE idempotency_key, idempotency_outcome_count, idempotency_oldest_in_flight CASCADE")
-    lab.do("DROP TABLE idempotency_staged_task")
+    lab.do("DROP TABLE idempotency_deadline, idempotency_staged_task")
     call_command("migrate", "django_idempotency", "zero", database=lab.aliases[0], fake=True, verbosity=0)
     migrate(lab.aliases[0])
     assert objects(lab) == made
@@ -221,7 +221,7 @@ def test_it_reverses_on_sqlite_as_well(tmp_path, django_db_blocker, monkeypatch)
 def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     before = objects(lab)
     output = StringIO()
-    for name in ("0001", "0003", "0004"):
+    for name in ("0001", "0003", "0004", "0009"):
         call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], stdout=output)
     forwards = output.getvalue()
     migrate(lab.aliases[0], "zero")
@@ -234,7 +234,7 @@ def test_what_sqlmigrate_prints_makes_the_same_when_it_is_run_by_hand(lab):
     assert objects(lab) == before
     assert Keys(lab.aliases[0]).claim(new_claim()).verdict is Verdict.CLAIMED
     output = StringIO()
-    for name in ("0004", "0003", "0001"):
+    for name in ("0009", "0004", "0003", "0001"):
         call_command("sqlmigrate", "django_idempotency", name, database=lab.aliases[0], backwards=True, stdout=output)
     lab.do(output.getvalue())
     assert objects(lab) == []
