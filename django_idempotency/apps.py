@@ -11,12 +11,15 @@ class IdempotencyConfig(AppConfig):
         import logging
         import os
 
+        from django.contrib.auth.signals import user_login_failed
         from django.db.models.signals import post_migrate, pre_migrate, pre_save
 
-        # Importing the checks registers them, and importing what counts lets it listen.
+        # Importing the checks registers them, and importing what counts or notices logins lets it listen.
         from . import checks, failpoints  # noqa: F401
         from .conf import current, problems
+        from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers
+        from .internals.django.signals import connect_first
         from .management.migration_guard import refuse_to_drop_unfinished
         from .management.without_migrations import replace_plain_tables
         from .monitoring import counting  # noqa: F401
@@ -34,6 +37,7 @@ class IdempotencyConfig(AppConfig):
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
         pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
+        connect_first(user_login_failed, failed_logins.notice_failed_login)
         watch_handlers()
         watch_queues()
         # Faults of the settings are for the system check to report, with their hints.

@@ -197,11 +197,13 @@ def _has_new_session(request: Any) -> bool:
 def by_credential(request: Any) -> str | None:
     """Return the user and the API key in ``request.auth``: a row, a text or a number. Use it if one user has several.
 
-    If a client renews its credential between two attempts, the request runs twice. A session or a JSON Web Token counts
-    for its user. Anything else is refused.
+    If a client renews its credential between two attempts, the request runs twice. A session, a JSON Web Token or a
+    token of django-rest-knox that expires counts for its user. Anything else is refused.
     """
     if would_authenticate(request, "auth"):
         return None
+    if application := _name_application(getattr(request, "auth", None)):
+        return application
     # Before the user, whose look-up can replace the credential. If that look-up fails, no variable may show the secret.
     digest = _digest_credential(getattr(request, "auth", None))
     if digest is None or has_doubtful_user(request):
@@ -223,6 +225,8 @@ def has_doubtful_user(request: Any) -> bool:
 
 def _digest_credential(credential: Any) -> str | None:
     """Return the kind and the hash of an API key, an empty text for what counts for its user, or None for the rest."""
+    if is_login_token(credential) and not vars(credential).setdefault(IS_CALLER, False):
+        return ""
     if isinstance(credential, Model):
         if _is_nobody(credential.pk) or _is_new_each_time(credential) or _is_access_token(credential):
             return None
@@ -245,10 +249,29 @@ GENERIC = (None, by_user, by_credential)
 def caller_of(request: Any) -> str | None:
     """Return the principal if neither the policy nor the settings name a ``scope``."""
     credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
-    if credential is not None and not _is_renewed(credential):
+    application = None if credential is None else _name_application(credential)
+    if credential is not None and not (application or _is_renewed(credential) or is_login_token(credential)):
         _warn_if_shared(credential.__class__)
     del credential  # The look-up of the user may fail, and the report of that error would show it.
-    return by_user(request)
+    return by_user(request) or application
+
+
+def _name_application(token: Any) -> str | None:
+    """Return the OAuth application whose token acts for no user, as with client credentials. It outlasts its tokens."""
+    if not (isinstance(token, Model) and _is_access_token(token)) or getattr(token, "user_id", None) is not None:
+        return None
+    application = getattr(token, "application_id", None) or getattr(token, "client_id", None)
+    return None if application is None else f"/application:{application}"
+
+
+IS_CALLER = "_idempotency_is_caller"
+"""``by_credential`` leaves this attribute on a login token. If it is True, the token is named as in format 6."""
+
+
+def is_login_token(credential: Any) -> bool:
+    """Return ``True`` for a token of django-rest-knox that expires. Its client logs in again, and gets another."""
+    is_of_knox = any(base.__module__ == "knox.models" for base in credential.__class__.__mro__)
+    return is_of_knox and credential.expiry is not None
 
 
 def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
@@ -262,8 +285,8 @@ def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
         credential = getattr(request, "auth", None) or getattr(request, "access_token", None)
     if credential:
         return (
-            "a function that returns the id of the client, which outlasts its tokens. With django-oauth-toolkit, that "
-            "is the token's application_id, and in a JSON Web Token the claim 'sub'"
+            "a function that returns the id of the client, which outlasts its tokens. In a JSON Web Token, that "
+            "is the claim 'sub'"
         )
     advice = (
         "django_idempotency.scopes.by_user_or_session for visitors, or to a function that returns the id of the "

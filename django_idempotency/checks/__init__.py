@@ -16,6 +16,7 @@ from ..conf import current, problems
 from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from . import settings, views
+from .caches import check_query_caches
 from .databases import check_database
 from .endpoints import check_endpoints
 from .grouping import MessageGroup, group_by_cause
@@ -46,6 +47,7 @@ def check_settings(**_: Any) -> list[CheckMessage]:
     faults += settings.check_tenant_tables()
     faults += settings.check_atomic_requests()
     faults += settings.check_cors_headers()
+    faults += check_query_caches()
     return faults
 
 

@@ -23,6 +23,10 @@ logger = logging.getLogger("django_idempotency")
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
 
 
+def is_write(sql: object) -> bool:
+    return bool(_WRITE.match(str(sql)))
+
+
 class WatchedRow:
     """An execute wrapper on each connection, while it is used as a context manager."""
 
@@ -55,7 +59,7 @@ class WatchedRow:
     def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
         if not db.find_blocks(self._connection):
             self._noted_in = []
-        if not self._is_own_statement and _WRITE.match(str(sql)):
+        if not self._is_own_statement and is_write(sql):
             self.has_written = True
             if context["connection"] is self._connection:
                 self._before_write(str(sql))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -14,6 +14,7 @@ from rest_framework.views import APIView
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..drf.api_keys import checks_api_key
 from ..drf.chosen_ids import find_id_fields
 from ..drf.hooks import overrides
 from ..drf.mixin import IdempotencyMixin
@@ -165,6 +166,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         identity=id(original_of(cls)),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
+        admits_api_keys=_admits_api_keys(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
         models=models,
@@ -226,15 +228,24 @@ def _why_anonymous(view: ViewInUse) -> str | None:
     permissions = _read_attribute(view, "permission_classes")
     if not isinstance(permissions, list | tuple):  # perhaps a property
         return None
-    if not authentication and not overrides(view.cls, "get_authenticators"):
+    needs_api_key = any(evaluate_permission(each, checks_api_key) for each in permissions) and not _admits_all(view)
+    if not authentication and not needs_api_key and not overrides(view.cls, "get_authenticators"):
         return "has no authentication classes"
     return "admits anonymous callers by its permission classes" if _admits_all(view) else None
 
 
 def _admits_all(view: ViewInUse) -> bool:
+    return _is_enough(view, _admits_anonymous)
+
+
+def _admits_api_keys(view: ViewInUse) -> bool:
+    return _is_enough(view, lambda each: _admits_anonymous(each) or checks_api_key(each)) and not _admits_all(view)
+
+
+def _is_enough(view: ViewInUse, holds: Callable[[Any], bool]) -> bool:
     permissions = _read_attribute(view, "permission_classes")
     are_known = isinstance(permissions, list | tuple) and not overrides(view.cls, "get_permissions")
-    return are_known and all(evaluate_permission(each, _admits_anonymous) for each in permissions)
+    return are_known and all(evaluate_permission(each, holds) for each in permissions)
 
 
 def _admits_anonymous(permission: Any) -> bool:

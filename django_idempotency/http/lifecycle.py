@@ -37,7 +37,6 @@ from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .results import Render, render_result, warn_if_not_rendered
-from .special_cases import logins  # noqa: F401 - It listens for logins.
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper

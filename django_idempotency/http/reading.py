@@ -25,10 +25,10 @@ from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
-from ..internals.django.requests import parsed_form
+from ..internals.django.requests import parsed_form, would_authenticate
 from ..keys import FORM_FIELD
 from ..notices import warn_once
-from ..scopes import GENERIC, GUEST_NAME, advise_scope, by_user, caller_of, is_authenticated
+from ..scopes import GENERIC, GUEST_NAME, IS_CALLER, advise_scope, by_user, caller_of, is_authenticated, is_login_token
 from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
@@ -36,6 +36,7 @@ from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .special_cases.deliveries import as_delivery
 from .special_cases.guests import find_former_principal
+from .special_cases.missed_fields import warn_if_field_is_missed
 from .special_cases.verification import require_signature
 
 logger = logging.getLogger("django_idempotency")
@@ -103,18 +104,15 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
         principal = call_and_rewind(request, view_request, reader.read_principal, policy)
-        if hasattr(getattr(request, "session", None), GUEST_NAME):
-            reader.is_guest, read_again = (
-                True,
-                partial(call_and_rewind, request, view_request, reader.read_principal, policy),
-            )
-            principal = find_former_principal(request, plan, key, read_again) or principal
+        principal = _find_former_principal(plan, reader, key) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
             return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(view_request) is None:
             raise AnonymousScope
         scope = build_scope(principal, plan.endpoint)
         content = reader.read_content(policy, principal)
+        if policy.fingerprint.include:
+            warn_if_field_is_missed(plan, content.body)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
         keyed = KeyedRequest(scope, key, content, age, origin=view_request, equivalents=content.as_unparsed)
@@ -127,6 +125,23 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
     except RecursionError:
         read_body(request)  # This raises only if the body is the cause.
         raise
+
+
+def _find_former_principal(plan: Plan, reader: Reader, key: str) -> str | None:
+    """Return the name that the caller had when the key was recorded, if that was another one."""
+    request, view_request = reader.request, reader.view_request
+    read_again = partial(call_and_rewind, request, view_request, reader.read_principal, plan.policy)
+    if hasattr(getattr(request, "session", None), GUEST_NAME):
+        reader.is_guest = True
+        return find_former_principal(request, plan, key, read_again)
+    if plan.policy.scope is None or would_authenticate(view_request, "auth"):
+        return None
+    token = getattr(view_request, "auth", None)
+    if is_login_token(token) and hasattr(token, IS_CALLER):
+        from ..compat.records.login_tokens import find_principal_of_token
+
+        return find_principal_of_token(token, plan, key, read_again)
+    return None
 
 
 def _read_key(policy: ResolvedPolicy, reader: Reader) -> str | None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from django.http import HttpRequest
-from rest_framework.permissions import OR, OperandHolder
+from rest_framework.permissions import AND, OR, OperandHolder
 from rest_framework.request import Request, clone_request
 
 
@@ -22,6 +22,15 @@ def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
     operator: Any = permission.operator_class
     results = (evaluate_permission(each, holds) for each in (permission.op1_class, permission.op2_class))
     return any(results) if operator is OR else all(results)
+
+
+def find_operands(permissions: Iterable[Any]) -> Iterator[Any]:
+    """Yield the instances of permissions, also those in ``A | B`` and ``A & B``."""
+    for permission in permissions:
+        if isinstance(permission, AND | OR):
+            yield from find_operands([permission.op1, permission.op2])
+        else:
+            yield permission
 
 
 def with_method(request: Request, method: str) -> Request:

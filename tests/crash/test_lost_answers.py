@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 from django.db import connection
@@ -92,3 +95,20 @@ def test_a_server_that_is_told_to_end_answers_what_it_has_begun(api, pausing, cr
             retry = call(api.address, request, token=payer.token)
             assert (retry.status, retry.replayed, retry.body) == (201, True, made.body)
             assert effects(request) == 1
+
+
+def test_an_action_without_a_body_may_come_in_chunks_but_a_body_that_django_cannot_read_is_refused(api, payer):
+    charge = json.loads(call(api.address, payer.charge(IdempotencyMode.ATOMIC), token=payer.token).body)
+
+    def refund(key, chunks):
+        headers = {"Authorization": f"Token {payer.token}", "Idempotency-Key": key}
+        with closing(HTTPConnection(*api.address[:2], timeout=30)) as client:
+            client.request("POST", f"/api/charges/{charge['id']}/refund/", iter(chunks), headers)
+            response = client.getresponse()
+            return response.status, response.getheader("Idempotent-Replayed")
+
+    assert [refund("part", [b"amount=1"]), refund("all", []), refund("all", [])] == [
+        (400, None),
+        (201, None),
+        (201, "true"),
+    ]

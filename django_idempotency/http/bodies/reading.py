@@ -62,4 +62,11 @@ def _read_file(request: HttpRequest, file: Any, *, needs_fields: bool) -> Body:
 def _has_unread_chunks(request: HttpRequest) -> bool:
     is_chunked = "chunked" in request.META.get("HTTP_TRANSFER_ENCODING", "").lower()
     # nginx passes Transfer-Encoding on to uWSGI, although it has read the chunks and sends their length.
-    return is_chunked and "wsgi.input" in request.META and read_length(request) is None
+    if not is_chunked or "wsgi.input" not in request.META or read_length(request) is not None:
+        return False
+    if not request.META.get("wsgi.input_terminated"):  # Only such a server, as gunicorn, says where the chunks end.
+        return True
+    try:
+        return bool(request.META["wsgi.input"].read(1))
+    except OSError as error:
+        raise UnreadablePostError(BROKEN_OFF) from error

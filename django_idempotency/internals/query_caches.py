@@ -1,0 +1,18 @@
+"""django-cacheops and django-cachalot document their settings, but no way to ask what follows from them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.conf import settings
+from django.utils.module_loading import import_string
+
+
+def is_cached_by_cacheops(model: Any) -> bool:
+    profile = import_string("cacheops.conf.model_profile")(model)
+    return bool(getattr(settings, "CACHEOPS_ENABLED", True) and profile and profile["ops"])
+
+
+def is_cached_by_cachalot(model: Any) -> bool:
+    is_cachable = import_string("cachalot.utils.is_cachable")
+    return bool(getattr(settings, "CACHALOT_ENABLED", True) and is_cachable(model._meta.db_table))

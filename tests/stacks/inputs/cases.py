@@ -1,0 +1,151 @@
+"""With a unique key, views behind these packages answer and write as they do without."""
+
+from datetime import timedelta
+from uuid import uuid4
+
+import pytest
+from django.contrib.auth import authenticate
+from django.contrib.auth.models import Group, User
+from django.core import checks
+from django.core.cache import cache
+from django.urls import path
+from django.utils import timezone
+from djangorestframework_camel_case.parser import CamelCaseJSONParser
+from knox.auth import TokenAuthentication
+from knox.models import AuthToken
+from oauth2_provider.contrib.rest_framework import OAuth2Authentication, TokenHasScope
+from oauth2_provider.models import AccessToken, Application
+from rest_framework.exceptions import PermissionDenied
+from rest_framework.permissions import IsAuthenticated
+from rest_framework.response import Response
+from rest_framework.test import APIClient
+from rest_framework.views import APIView
+from rest_framework_api_key.models import APIKey
+from rest_framework_api_key.permissions import HasAPIKey
+
+from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy, scopes
+from django_idempotency.drf import IdempotencyMixin
+from django_idempotency.notices import forget_warnings
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+def create_row(view, request):
+    return Response(Group.objects.create(name=uuid4().hex).pk, status=201)
+
+
+@pytest.fixture
+def serve(settings):
+    def serve(policy=None, user=None, **attributes):
+        attributes = {"post": create_row, **attributes}
+        attributes["idempotency_policy"] = IdempotencyPolicy(required=False, **policy or {})
+        view = type("Payouts", (IdempotencyMixin, APIView), attributes).as_view()
+        settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("", view)]})
+
+        def post(body=None, *, key="k", credentials=None):
+            client = APIClient()
+            if user:
+                client.force_authenticate(user)
+            headers = {"Idempotency-Key": key, "Authorization": credentials}
+            return client.post("/", body or {}, "json", headers={name: text for name, text in headers.items() if text})
+
+        return post
+
+    forget_warnings()
+    return serve
+
+
+@pytest.fixture
+def ann():
+    return User.objects.create_user("ann", password="right")
+
+
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+@pytest.mark.parametrize("refusal", ["raised", "returned", "recorded"])
+@pytest.mark.parametrize("handler", ["database.AxesDatabaseHandler", "cache.AxesCacheHandler"])
+@pytest.mark.parametrize("resets_cool_off", [True, False])
+def test_axes_locks_a_caller_with_keys_out_as_it_does_one_without(
+    serve, ann, settings, mode, refusal, handler, resets_cool_off
+):
+    def pay_out(view, request):
+        if authenticate(request._request, username="ann", password=request.data["password"]):
+            return Response(status=201)
+        if refusal == "raised":
+            raise PermissionDenied
+        return Response(status=403 if refusal == "returned" else 402)
+
+    cache.clear()
+    settings.AXES_HANDLER = f"axes.handlers.{handler}"
+    settings.AXES_RESET_COOL_OFF_ON_FAILURE_DURING_LOCKOUT = resets_cool_off
+    post = serve({"mode": mode}, ann, post=pay_out)
+    statuses = [post({"password": each}, key=uuid4().hex).status_code for each in ("a", "b", "c", "right")]
+    assert [status == 429 for status in statuses] == [False, False, True, True]
+
+
+def issue_token(application):
+    expires = timezone.now() + timedelta(hours=1)
+    token = AccessToken.objects.create(application=application, token=uuid4().hex, expires=expires, scope="write")
+    return f"Bearer {token.token}"
+
+
+@pytest.mark.parametrize("scope", [None, scopes.by_credential])
+def test_a_partner_with_client_credentials_gets_its_own_replay_also_with_a_renewed_token(serve, scope):
+    access = {"authentication_classes": [OAuth2Authentication], "permission_classes": [TokenHasScope]}
+    post = serve({"scope": scope}, required_scopes=["write"], **access)
+    north, south = (Application.objects.create(authorization_grant_type="client-credentials") for _ in range(2))
+    first, renewed, other = (post(credentials=issue_token(each)) for each in (north, north, south))
+    assert (first.status_code, other.status_code, Group.objects.count()) == (201, 201, 2)
+    assert renewed.json() == first.json() != other.json()
+
+
+@pytest.mark.parametrize("permission", [HasAPIKey, HasAPIKey | IsAuthenticated])
+def test_a_partner_with_an_api_key_gets_its_own_replay(serve, permission):
+    post = serve(authentication_classes=[], permission_classes=[permission])
+    north, south = (f"Api-Key {APIKey.objects.create_key(name='partner')[1]}" for _ in range(2))
+    first, retry, other = (post(credentials=each) for each in (north, north, south))
+    assert (first.status_code, other.status_code, Group.objects.count()) == (201, 201, 2)
+    assert retry.json() == first.json() != other.json()
+
+
+@pytest.mark.parametrize(("scope", "is_reported"), [(None, False), (scopes.by_user, True)])
+def test_a_check_reports_api_keys_only_under_a_scope_that_cannot_name_them(serve, scope, is_reported):
+    serve({"scope": scope}, authentication_classes=[], permission_classes=[HasAPIKey])
+    messages = [each.msg for each in checks.run_checks(tags=["idempotency"]) if each.id.endswith("W023")]
+    assert ["API key" in each for each in messages] == [True] * is_reported
+
+
+class TestKnox:
+    @pytest.fixture
+    def post(self, serve):
+        return serve({"scope": scopes.by_credential}, authentication_classes=[TokenAuthentication])
+
+    def test_a_retry_with_a_renewed_token_is_replayed(self, post, ann):
+        assert [post(credentials=f"Token {AuthToken.objects.create(ann)[1]}").status_code for _ in "ab"] == [201, 201]
+        assert Group.objects.count() == 1
+
+    def test_tokens_that_never_expire_stay_different_callers(self, post, ann):
+        for _ in "ab":
+            post(credentials=f"Token {AuthToken.objects.create(ann, expiry=None)[1]}")
+        assert Group.objects.count() == 2
+
+    def test_a_record_under_the_name_of_the_token_is_still_replayed(self, post, ann):
+        credentials = f"Token {AuthToken.objects.create(ann, expiry=None)[1]}"
+        post(credentials=credentials)
+        AuthToken.objects.update(expiry=timezone.now() + timedelta(hours=1))
+        assert post(credentials=credentials)["Idempotent-Replayed"] == "true"
+
+
+@pytest.mark.parametrize(
+    ("body", "warnings"),
+    [
+        ({"text": "a", "amountCents": 5}, 1),
+        ({"data": {"attributes": {"amount-cents": 5}}}, 1),
+        ({"text": "a", "amount_cents": 5}, 0),
+        ({"text": "a", "metadata": {"amount_cents": 5}}, 0),
+    ],
+)
+def test_the_log_names_an_included_path_that_clients_send_in_another_form(serve, ann, caplog, body, warnings):
+    rules = FingerprintRules(include=["text", "amount_cents"])
+    post = serve({"fingerprint": rules}, ann, parser_classes=[CamelCaseJSONParser])
+    assert [post(body, key=key).status_code for key in "ab"] == [201, 201]
+    assert caplog.text.count("does not compare 'amount_cents'") == warnings
