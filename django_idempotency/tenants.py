@@ -8,7 +8,6 @@ from contextlib import ExitStack
 from typing import Any, TypeVar
 
 from django.apps import apps
-from django.conf import settings
 from django.db import connections
 from django.utils.module_loading import import_string
 
@@ -34,7 +33,7 @@ def read_schemas() -> dict[str, str]:
 def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Iterator[None]:
     """Enter what :func:`read_schemas` has returned.
 
-    :param must_exist: also give the connection the row of its tenant, as the middleware does.
+    :param must_exist: also enter the row of the tenant, as the middleware does.
     :raises NeedsReview: a schema cannot be entered. The queries would go to the public one instead.
     """
     present = read_schemas()
@@ -44,30 +43,31 @@ def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Itera
                 raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {alias!r}")
             if present[alias] == schema:
                 continue
-            if must_exist:
-                _require_schema(alias, schema)
+            tenant = _load_tenant(alias, schema) if must_exist else None
             if alias == _PGSCHEMAS:
-                stack.enter_context(import_string("django_pgschemas.schema.Schema").create(schema))
+                stack.enter_context(tenant or import_string("django_pgschemas.schema.Schema").create(schema))
                 continue
             connection: Any = connections[alias]
             stack.callback(connection.set_tenant, connection.tenant)
-            connection.set_schema(schema)
-            if must_exist and (tenant := _find_tenant(alias, schema)):
+            if tenant is None:
+                connection.set_schema(schema)
+            else:
                 connection.set_tenant(tenant)
         yield
 
 
-def _require_schema(alias: str, schema: str) -> None:
+def _load_tenant(alias: str, schema: str) -> Any:
+    """Return the row of the tenant, or None if the schema has none, as the public one may."""
     connection = connections_of_tenants()[-1] if alias == _PGSCHEMAS else connections[alias]
     with connection.cursor() as cursor:
         cursor.execute("SELECT 1 FROM pg_catalog.pg_namespace WHERE nspname = %s", [schema])
         if cursor.fetchone() is None:
             raise NeedsReview(f"the schema {schema!r} of its tenant does not exist any more")
-
-
-def _find_tenant(alias: str, schema: str) -> Any:
-    model: Any = apps.get_model(settings.TENANT_MODEL)  # type: ignore[misc]
-    return model._default_manager.using(alias).filter(schema_name=schema).first()  # noqa: SLF001 - documented
+    package = _PGSCHEMAS if alias == _PGSCHEMAS else "django_tenants"
+    model = import_string(f"{package}.utils.get_tenant_model")()
+    if model is None:
+        return None
+    return model._default_manager.using(connection.alias).filter(schema_name=schema).first()  # noqa: SLF001
 
 
 def pack_schemas() -> bytes:

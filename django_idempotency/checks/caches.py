@@ -1,4 +1,4 @@
-"""Check that no package caches the queries of this app. Most of its writes are SQL that such a cache does not notice."""
+"""Check that no package caches the queries of this app. Such a cache does not notice most of its writes."""
 
 from __future__ import annotations
 

@@ -76,12 +76,14 @@ class Progress:
     :param parameters: the arguments of the first call. A resumed run gets them too.
     :param steps: the steps in the order in which they were recorded first.
     :param terms: how the view wants the answer to be kept, where that differs from the operation.
+    :param locale: the language and the time zone of the first run. Unlike a term, earlier releases ignore it.
     """
 
     operation: str
     parameters: Mapping[str, Any] = field(repr=False)
     steps: tuple[Step, ...] = ()
     terms: Mapping[str, Any] = field(default_factory=dict)
+    locale: Mapping[str, str | None] = field(default_factory=dict)
 
     @property
     def recovery_point(self) -> str | None:
@@ -167,11 +169,14 @@ class Progress:
     # Only the next three methods know how parameters and results are stored.
 
     def parameters_document(self) -> Any:
-        """Return an object as in format 2, or a list if there are types or terms."""
+        """Return an object as in format 2, or a list if there is more than the parameters."""
         encoded = encode(self.parameters, "parameters")
-        if not (encoded.types or self.terms):
+        if not (encoded.types or self.terms or self.locale):
             return encoded.document
-        return [{"parameters": encoded.document, "types": encoded.types, "terms": self.terms}]
+        head = {"parameters": encoded.document, "types": encoded.types, "terms": self.terms}
+        if self.locale:
+            head["locale"] = self.locale
+        return [head]
 
     def steps_document(self) -> list[dict[str, Any]]:
         # A worker of format 2 cannot read a step with "types", so it runs nothing, not even a resolver.
@@ -204,7 +209,8 @@ class Progress:
         else:
             head = {"parameters": parameters, "types": [], "terms": {}}
         restored = tuple(read_step(**step) for step in steps)
-        return cls(operation, read_value(head["parameters"], head["types"]), restored, head["terms"])
+        values = read_value(head["parameters"], head["types"])
+        return cls(operation, values, restored, head["terms"], head.get("locale", {}))
 
 
 def has_answered(step: Mapping[str, Any]) -> bool:

@@ -27,7 +27,7 @@ def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
 def find_operands(permissions: Iterable[Any]) -> Iterator[Any]:
     """Yield the instances of permissions, also those in ``A | B`` and ``A & B``."""
     for permission in permissions:
-        if isinstance(permission, AND | OR):
+        if type(permission) in (AND, OR):
             yield from find_operands([permission.op1, permission.op2])
         else:
             yield permission

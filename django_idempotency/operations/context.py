@@ -2,38 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import Any
 
 from django.conf import settings
 from django.utils import timezone, translation
 
 from ..core.contexts import contextmanager
+from ..core.progress import Progress
 from ..tenants import in_schemas, read_schemas
-from .terms import CONTEXT
+from .terms import SCHEMAS
 
 
-def note_context() -> dict[str, Any]:
-    """Return the terms for what differs from the settings. A sweeper of 0.5.0 leaves a record with them alone."""
-    context: dict[str, Any] = {}
-    if schemas := read_schemas():
-        context["schemas"] = schemas
+def note_schemas() -> dict[str, Any]:
+    schemas = read_schemas()
+    return {SCHEMAS: schemas} if schemas else {}
+
+
+def note_locale() -> dict[str, str | None]:
+    """Return what differs from the settings."""
+    locale: dict[str, str | None] = {}
     language = translation.get_language()
     if language != settings.LANGUAGE_CODE:
-        context["language"] = language
+        locale["language"] = language
     zone = getattr(timezone.get_current_timezone(), "key", settings.TIME_ZONE)  # A fixed offset has no name.
     if zone != settings.TIME_ZONE:
-        context["time_zone"] = zone
-    return {CONTEXT: context} if context else {}
+        locale["time_zone"] = zone
+    return locale
 
 
 @contextmanager
-def restored_context(terms: Mapping[str, Any]) -> Iterator[None]:
+def restored_context(progress: Progress, *, is_retry: bool) -> Iterator[None]:
     """:raises NeedsReview: the tenant cannot be restored."""
-    context = terms.get(CONTEXT, {})
-    with (
-        in_schemas(context.get("schemas", {}), must_exist=True),
-        translation.override(context.get("language", settings.LANGUAGE_CODE)),
-        timezone.override(context.get("time_zone")),
-    ):
+    # A retry comes from the same client. Anybody else, as in the admin, must not lend the operation their own locale.
+    defaults = {} if is_retry else {"language": settings.LANGUAGE_CODE, "time_zone": None}
+    locale = {**defaults, **progress.locale}
+    with ExitStack() as stack:
+        stack.enter_context(in_schemas(progress.terms.get(SCHEMAS, {}), must_exist=True))
+        if "language" in locale:
+            stack.enter_context(translation.override(locale["language"]))
+        if "time_zone" in locale:
+            stack.enter_context(timezone.override(locale["time_zone"]))
         yield

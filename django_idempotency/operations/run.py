@@ -18,7 +18,7 @@ from ..core.progress import Progress, StepKind
 from ..core.values.codec import as_stored
 from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
-from .context import note_context, restored_context
+from .context import note_locale, note_schemas, restored_context
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
 from .terms import note_terms
@@ -41,7 +41,7 @@ def run(
         )
     claim.begin_operation(definition)
     progress = _find_progress(claim, definition, parameters)
-    context = nullcontext() if claim.progress is None else restored_context(progress.terms)
+    context = nullcontext() if claim.progress is None else restored_context(progress, is_retry=is_retry)
     with context, raising_version(claim, progress) as before_seal:
         return _run_from(progress, claim, definition, before_seal, is_retry=is_retry)
 
@@ -88,8 +88,8 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
     progress = claim.progress
     if progress is None:
         terms = note_terms(claim.policy, current().resolve(definition.policy))
-        terms |= note_context() | note_reservation(claim.row.id)
-        return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms)
+        terms |= note_schemas() | note_reservation(claim.row.id)
+        return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms, locale=note_locale())
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
     return progress

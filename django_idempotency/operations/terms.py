@@ -18,8 +18,8 @@ NAMESPACE = "namespace"
 RESERVATION = "reservation"
 """The term with the row of the action that has started the operation."""
 
-CONTEXT = "context"
-"""The term with the tenant, the language and the time zone of the first run."""
+SCHEMAS = "schemas"
+"""The term with the tenant. A sweeper of format 6 runs nothing of a record that has it."""
 
 
 def agree(view: ResolvedPolicy, operation: ResolvedPolicy) -> ResolvedPolicy:
@@ -55,7 +55,7 @@ def restore_terms(operation: ResolvedPolicy, noted: Mapping[str, Any], codec: Bo
 
     :param codec: that of the view. If it is needed and unknown, no body is stored, because it may be a secret.
     """
-    terms = {name: value for name, value in noted.items() if name not in (NAMESPACE, RESERVATION, CONTEXT)}
+    terms = {name: value for name, value in noted.items() if name not in (NAMESPACE, RESERVATION, SCHEMAS)}
     if "retention" in terms:
         terms["retention"] = min(timedelta(seconds=terms["retention"]), current().MAX_RETENTION)
     if "body_codec" in terms:

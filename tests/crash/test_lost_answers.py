@@ -97,7 +97,7 @@ def test_a_server_that_is_told_to_end_answers_what_it_has_begun(api, pausing, cr
             assert effects(request) == 1
 
 
-def test_an_action_without_a_body_may_come_in_chunks_but_a_body_that_django_cannot_read_is_refused(api, payer):
+def test_a_body_in_chunks_is_refused_only_if_it_has_bytes_that_django_cannot_read(api, payer):
     charge = json.loads(call(api.address, payer.charge(IdempotencyMode.ATOMIC), token=payer.token).body)
 
     def refund(key, chunks):
