@@ -120,8 +120,8 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
         decide = guard(self.decide)
         resume = guard(self.resume)
         for alias in connections:
-            transaction.non_atomic_requests(using=alias)(resume)
-            transaction.non_atomic_requests(using=alias)(decide)
+            resume = transaction.non_atomic_requests(using=alias)(resume)
+            decide = transaction.non_atomic_requests(using=alias)(decide)
         urls = [
             path("dashboard/", guard(self.dashboard), name=f"{URL_PREFIX}_dashboard"),
             path("store/", guard(self.store), name=f"{URL_PREFIX}_store"),

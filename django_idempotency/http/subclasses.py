@@ -7,10 +7,14 @@ from collections.abc import Collection, Iterator
 from functools import update_wrapper
 from typing import Any, Generic
 
+from django.db.transaction import non_atomic_requests
 from django.views.decorators.csrf import csrf_exempt
 
 from ..internals.python import defining_module
 from ..internals.tracers import is_tracer, strip_tracers, trace_like
+
+_ONLY_MARKING = (csrf_exempt.__module__, non_atomic_requests.__module__)
+"""The modules whose wrappers only carry an attribute. That of ``atomic()`` is defined in ``contextlib``."""
 
 
 def build_subclass(cls: type, *mixins: type, **attributes: Any) -> type[Any]:
@@ -94,8 +98,8 @@ def _identify_layers(view: Any) -> list[Any]:
     """
     found = []
     for layer in _unwrap_stepwise(view):
-        # rebuild_view() keeps the spans of tracers, and the attribute that csrf_exempt sets.
-        if is_tracer(layer) or defining_module(layer) == csrf_exempt.__module__:
+        # rebuild_view() keeps the spans of tracers, and the attributes of the view.
+        if is_tracer(layer) or defining_module(layer) in _ONLY_MARKING:
             continue
         found.append((type(layer), defining_module(layer)))
     return found

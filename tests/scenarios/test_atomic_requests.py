@@ -25,6 +25,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from example_project.payments.models import Transfer
+from tests.support.opting_out import opt_out_by_wrapper
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises
@@ -95,7 +96,10 @@ class TestAtomicRequests:
         site.add(way(commits_early(201), {"required": False}))
         assert (site.send(None).status_code, connection.in_atomic_block, rows()) == (201, False, 1)
 
-    def test_a_view_that_the_project_took_out(self, site, case, in_atomic_requests, other):
+    @pytest.mark.parametrize("wraps", [False, pytest.param(True, marks=pytest.mark.wide)], ids=["installed", "wrapper"])
+    def test_a_view_that_the_project_took_out(self, site, case, in_atomic_requests, other, monkeypatch, wraps):
+        if wraps:
+            opt_out_by_wrapper(monkeypatch)
         in_atomic_requests(True, "default")
         in_atomic_requests(True, "other")
         ours = ("below ours", "above ours")
@@ -108,6 +112,13 @@ class TestAtomicRequests:
                 assert site.send(None, method="GET").json() == left
                 # The transaction of a claim is ours, and the project's views never were outside of that.
                 assert site.send().json() == sorted({"default", *left})
+
+    @pytest.mark.wide
+    def test_idempotent_refuses_to_lose_an_atomic_below_non_atomic_requests(self, monkeypatch):
+        opt_out_by_wrapper(monkeypatch)
+        view = transaction.atomic(api_view(["POST"])(lambda request: Response()))
+        with pytest.raises(TypeError, match="directly above @api_view"):
+            idempotent(transaction.non_atomic_requests(view))
 
     def test_a_class_that_the_project_took_out(self, site, in_atomic_requests):
         in_atomic_requests()

@@ -11,19 +11,20 @@ from html import unescape
 from unittest.mock import Mock
 
 import pytest
-from django.contrib.admin import ModelAdmin
+from django.contrib.admin import ModelAdmin, site
 from django.contrib.admin.models import LogEntry
 from django.contrib.auth.models import Permission, User
 from django.contrib.messages import get_messages
 from django.db import OperationalError, connection, connections, transaction
 from django.test import Client
-from django.urls import reverse
+from django.urls import path, reverse
 from django.utils import timezone
 
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import decisions
 from tests.support.keys import CREATED, Keys, new_claim
+from tests.support.opting_out import opt_out_by_wrapper
 from tests.support.outside import held, lapse, takes_keys, takes_no_keys
 from tests.support.waiting import until_waiting
 from tests.support.workshops import run_once
@@ -497,8 +498,12 @@ class TestRaces:
         assert len(history()) == 1
         assert IdempotencyKey.objects.filter(state="in_flight").count() == 0
 
-    @pytest.mark.full
-    def test_a_sweep_is_outside_the_transaction_of_the_request(self, rivals, outside, monkeypatch):
+    @pytest.mark.wide
+    @pytest.mark.parametrize("wraps", [False, True], ids=["installed", "wrapper"])
+    def test_a_sweep_is_outside_the_transaction_of_the_request(self, rivals, outside, monkeypatch, settings, wraps):
+        if wraps:
+            opt_out_by_wrapper(monkeypatch)
+            settings.ROOT_URLCONF = (path("admin/", site.urls),)
         monkeypatch.setitem(connections["default"].settings_dict, "ATOMIC_REQUESTS", True)
         key = held()
         assert "The operation is finished" in told(decide(rivals, key, "sweep"))
