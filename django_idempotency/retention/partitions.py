@@ -187,6 +187,12 @@ def _statements(name: str, interval: Interval) -> Iterator[str]:
     # CREATE TABLE ... PARTITION OF would wait for every open transaction that has used the table. ATTACH does not.
     yield f"CREATE TABLE {name} (LIKE {TABLE} INCLUDING DEFAULTS INCLUDING CONSTRAINTS)"
     yield f"ALTER TABLE {name} ADD PRIMARY KEY (id)"
+    # Once it is detached, only a constraint can prove that all its records have expired. From PostgreSQL 19 on, DETACH
+    # leaves none. It is added while the table is empty, because that reads every row.
+    yield (
+        f"ALTER TABLE {name} ADD CONSTRAINT idempotency_key_bounds CHECK (state = 'sealed' AND expires_at IS NOT NULL"
+        f" AND expires_at >= '{interval.lower.isoformat()}' AND expires_at < '{interval.upper.isoformat()}')"
+    )
     yield f"COMMENT ON TABLE {name} IS '{MARK}'"
     yield attach_statement(name, interval)
     yield _COPY_OWNER_AND_GRANTS.replace("{name}", name).replace("{parent}", TABLE)

@@ -84,6 +84,8 @@ def holds_unexpired(connection: BaseDatabaseWrapper, name: str) -> bool:
 
 
 def _holds_unexpired(cursor: Any, name: str, now: datetime) -> bool:
+    # A detached partition without a constraint on its bounds has to be read, or it would stay. No request waits for it.
+    cursor.execute("SET LOCAL statement_timeout = 0")
     # The time is part of the text: the planner compares only constants with the bounds of the partition.
     cursor.execute(
         f"SELECT EXISTS (SELECT FROM {name}"  # noqa: S608 - a name that the catalog has quoted

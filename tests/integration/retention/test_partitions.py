@@ -122,15 +122,16 @@ def test_migrate_leaves_a_database_alone_whose_kind_cannot_hold_keys(db, monkeyp
 def test_every_partition_is_known_by_its_mark_and_has_what_its_parent_demands(lab):
     found = lab.rows(
         "SELECT obj_description(partition.oid), relispartition,"
-        " (SELECT array_agg(pg_get_constraintdef(c.oid) ORDER BY contype) FROM pg_constraint AS c"
+        " (SELECT array_agg(pg_get_constraintdef(c.oid) ORDER BY contype, conname) FROM pg_constraint AS c"
         "  WHERE conrelid = partition.oid AND contype IN ('p', 'c'))"
         " FROM pg_inherits AS i JOIN pg_class AS partition ON partition.oid = i.inhrelid"
         " WHERE i.inhparent = 'idempotency_key_sealed'::regclass"
     )
     assert len(found) >= 10
-    for comment, attached, (check, key) in found:
+    for comment, attached, (bounds, check, key) in found:
         assert (comment, attached, key) == (partitions.MARK, True, "PRIMARY KEY (id)")
         assert "in_flight" in check
+        assert "expires_at <" in bounds
 
 
 def test_a_gap_is_filled_and_a_plan_can_be_shown_first(lab):

@@ -234,6 +234,47 @@ def test_the_bounds_prove_that_nothing_is_unexpired_without_reading_it(lab):
     assert lab.ask(scans, name) == before + 1, "it would have been counted"
 
 
+def detach_as_postgres_19(lab, name):
+    """From that version on, DETACH CONCURRENTLY adds no constraint. Without CONCURRENTLY, it never has."""
+    mark_as_leaving(lab, name)
+    lab.do(f"ALTER TABLE idempotency_key_sealed DETACH PARTITION {name}")
+
+
+@pytest.mark.wide
+def test_a_partition_is_not_read_if_its_detachment_leaves_no_constraint(lab):
+    (name,) = make_past(lab, 2)
+    expire_in(lab, 2, 5)
+    detach_as_postgres_19(lab, name)
+    scans = "SELECT seq_scan FROM pg_stat_all_tables WHERE relid = %s::regclass"
+    lab.rows("SELECT pg_stat_force_next_flush()")
+    before = lab.ask(scans, name)
+    with own_connection(lab.aliases[0]) as connection, connection.cursor() as cursor:
+        assert not removal.holds_unexpired(connection, name)
+        cursor.execute("SELECT pg_stat_force_next_flush()")
+    assert lab.ask(scans, name) == before
+    assert fates(lab) == {name: PruneOutcome.DROPPED}
+
+
+@pytest.mark.wide
+def test_a_detached_partition_without_a_constraint_on_its_bounds_is_read_without_a_time_limit(lab):
+    """Those that 0.5.0 has made have none."""
+    (name,) = make_past(lab, 2)
+    expire_in(lab, 2, 5)
+    lab.do(f"ALTER TABLE {name} DROP CONSTRAINT IF EXISTS idempotency_key_bounds")
+    detach_as_postgres_19(lab, name)
+    limits = []
+
+    def note_limit(execute, sql, params, many, context):
+        if sql.startswith("SELECT EXISTS"):
+            limits.append(context["connection"].connection.execute("SHOW statement_timeout").fetchone()[0])
+        return execute(sql, params, many, context)
+
+    with own_connection(lab.aliases[0]) as connection, connection.execute_wrapper(note_limit):
+        assert not removal.holds_unexpired(connection, name)
+        assert removal.drop(connection, name)
+    assert limits == ["0", "0"]
+
+
 # --- what was interrupted ---
 
 
@@ -292,7 +333,7 @@ def test_a_detached_partition_with_anything_that_has_not_expired_stays(lab):
     expire_in(lab, 2, 2)
     mark_as_leaving(lab, name)
     lab.do(f"ALTER TABLE idempotency_key_sealed DETACH PARTITION {name}")
-    lab.do(f"ALTER TABLE {name} DROP CONSTRAINT idempotency_key_state")
+    lab.do(f"ALTER TABLE {name} DROP CONSTRAINT idempotency_key_state, DROP CONSTRAINT idempotency_key_bounds")
     for odd in ("clock_timestamp() + interval '1 hour'", "NULL"):
         lab.do(f"UPDATE {name} SET expires_at = {odd}")
         assert fates(lab) == {name: PruneOutcome.NEEDS_REVIEW}, odd

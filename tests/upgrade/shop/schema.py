@@ -21,6 +21,7 @@ UNION ALL
 -- PostgreSQL 18 lists NOT NULL here too, under the name that the column had first.
 SELECT concat_ws(' ', 'constraint', relname, conname, pg_get_constraintdef(pg_constraint.oid))
 FROM tables JOIN pg_constraint ON conrelid = tables.oid WHERE contype <> 'n'
+    AND conname <> 'idempotency_key_bounds'  -- It differs by day, and the partitions of 0.5.0 lack it.
 UNION ALL
 SELECT concat_ws(' ', pg_get_indexdef(indexrelid), indisvalid) FROM tables JOIN pg_index ON indrelid = tables.oid
 UNION ALL
