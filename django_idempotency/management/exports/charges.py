@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import IO
 
 from ...monitoring.accounting import lower_uuid
-from .columns import STRIPE_HEADING, Layout, find_headings, get_cell
+from .columns import STRIPE_HEADING, Layout, find_headings, get_cell, is_balance_report
 from .files import Rows, UnreadableExport, read_rows
 
 _TOTAL = re.compile(r"(grand )?totals?:?|sum:?", re.IGNORECASE)
@@ -27,6 +27,9 @@ _FAILED_AT_STRIPE = _FAILED | {
 
 _SESSION_HEADING = "Checkout Session ID"
 
+_DEFAULT_HEADINGS = ("id", "Created date (UTC)", "Amount Refunded")
+"""Together they identify Stripe's default export of payments, which has neither keys nor sessions."""
+
 _ORIGIN_HEADINGS = (STRIPE_HEADING, _SESSION_HEADING, "Invoice ID")
 """The columns of Stripe's export that say what has made a payment: an operation, Checkout or a subscription."""
 
@@ -36,6 +39,7 @@ class Charges:
     """Each value has the spelling of its first row."""
 
     column: int
+    from_balance_report: bool
     values: list[str] = field(default_factory=list)
     failed: set[str] = field(default_factory=set)
     """The values that have only failed rows."""
@@ -49,7 +53,7 @@ class Charges:
 
 
 def read_charges(file: IO[str], layout: Layout) -> Charges:
-    charges = Charges(column=layout.index + 1)
+    charges = Charges(column=layout.index + 1, from_balance_report=is_balance_report(layout.header))
     statuses = _Statuses(layout)
     origin_columns = _find_origin_columns(layout)
     spellings: dict[str, str] = {}
@@ -78,6 +82,8 @@ def read_charges(file: IO[str], layout: Layout) -> Charges:
 
 
 def _is_from_stripe(header: list[str]) -> bool:
+    if all(find_headings(header, heading) for heading in _DEFAULT_HEADINGS):
+        return True
     return bool(find_headings(header, STRIPE_HEADING) or find_headings(header, _SESSION_HEADING))
 
 

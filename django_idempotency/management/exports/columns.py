@@ -22,6 +22,10 @@ Recognize = Callable[[set[str]], set[str]]
 
 STRIPE_HEADING = "idempotency_key (metadata)"
 
+BALANCE_REPORT = (
+    "This is a balance report of Stripe, which also lists fees, refunds and payouts. Export the payments instead."
+)
+
 _TOP_ROWS = 20
 """The header must be among this many rows."""
 
@@ -57,6 +61,10 @@ def find_layout(file: IO[str], *, wanted: str | None, recognize: Recognize, fiel
 
 def find_headings(row: list[str], name: str) -> list[int]:
     return [index for index, cell in enumerate(row) if cell and _simplify(cell) == _simplify(name)]
+
+
+def is_balance_report(header: list[str]) -> bool:
+    return any(find_headings(header, heading) for heading in ("reporting_category", "Available On (UTC)"))
 
 
 def _choose_table(file: IO[str], wanted: str | None, recognize: Recognize) -> tuple[str | None, Table, set[str]]:
@@ -168,6 +176,8 @@ def _find_known_column(table: Table, known: set[str]) -> int:
 
 def _ask_for_column(cause: str, table: Table, indexes: Collection[int] = ()) -> UnreadableExport:
     row = max(islice(table.values(), _TOP_ROWS), key=_count_filled)
+    if is_balance_report(row):
+        return UnreadableExport(f"{cause}. {BALANCE_REPORT}")
     choices = []
     for index in indexes or range(len(row)):
         heading = visible(get_cell(row, index)[:40])

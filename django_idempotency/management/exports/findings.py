@@ -9,6 +9,7 @@ from typing import Any
 
 from ...core.wording import number_of, visible
 from .charges import Charges
+from .columns import BALANCE_REPORT
 
 _DOUBLE_CHARGE = "possible double charge"
 _NO_VALUE = "no key or reference"
@@ -73,6 +74,8 @@ class Findings:
         if charges.skipped_lines:
             skipped = self._name_lines(charges.skipped_lines)
             yield f"Read column {charges.column}. Skipped as header or total: {skipped}."
+        if charges.from_balance_report:
+            yield BALANCE_REPORT
 
     def _select(self) -> tuple[dict[str, str], Counter[str]]:
         """Return the findings within the limit, and how many of each kind are beyond it."""

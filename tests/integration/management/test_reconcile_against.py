@@ -213,6 +213,42 @@ def test_references_are_found_beside_stripes_column(reconcile, key):
     assert reconcile(f"id,idempotency_key (metadata)\nch_1,{key}", BY_NAME)[0] == 0
 
 
+DEFAULT_EXPORT = """id,Created date (UTC),Amount,Amount Refunded,Currency,Captured,Status
+ch_1,2026-03-02 09:15:00,12.00,0.00,eur,true,Paid
+,2026-03-02 09:20:00,12.00,,eur,,canceled
+,2026-03-02 09:25:00,12.00,,eur,,requires_payment_method
+"""
+
+
+def test_unpaid_intents_in_stripes_default_export_are_no_findings(reconcile):
+    Group.objects.create(name="ch_1")
+    status, lines = reconcile(DEFAULT_EXPORT, BY_NAME)
+    assert (status, lines[:2]) == (0, ["1 of 1 accounted for", "Not counted as charges: 2 failed rows."])
+    assert "balance report" not in str(lines)
+
+
+def test_an_unbooked_charge_in_stripes_default_export_is_a_finding(unaccounted):
+    Group.objects.create(name="ch_1")
+    lost = "ch_2,2026-03-02 09:30:00,12.00,0.00,eur,true,Paid"
+    assert unaccounted([DEFAULT_EXPORT + lost], BY_NAME) == {"ch_2": "unknown"}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "id,Type,Source,Amount,Available On (UTC)\ntxn_1,charge,ch_1,12.00,2026-03-09 00:00",
+        "balance_transaction_id,gross,reporting_category,source_id\ntxn_1,12.00,charge,ch_1",
+    ],
+    ids=["history", "itemized"],
+)
+@pytest.mark.parametrize(("booked", "expected"), [("ch_1", 0), ("ch_2", 1)])
+def test_a_balance_report_is_named_as_such_and_still_compared(reconcile, text, booked, expected):
+    Group.objects.create(name=booked)
+    status, printed = reconcile(text, BY_NAME)
+    assert status == expected
+    assert "This is a balance report of Stripe" in str(printed)
+
+
 @pytest.mark.parametrize("by", [BY_KEY, BY_NAME])
 @pytest.mark.parametrize("statuses", ["Failed Paid", "Paid failed", "canceled requires_payment_method Paid"])
 def test_failed_rows_beside_a_paid_one_are_no_double_charge(reconcile, paid, statuses, by):
