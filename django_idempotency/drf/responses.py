@@ -114,8 +114,19 @@ def render_as_view(made: HttpResponse, view: APIView) -> None:
         renderer = _find_data_renderer(getattr(view.request, "accepted_renderer", None), view)
         response.accepted_renderer, response.accepted_media_type = renderer, renderer.media_type
         response.renderer_context = view.get_renderer_context()
-    if isinstance(made, SimpleTemplateResponse):
+    if not isinstance(made, SimpleTemplateResponse):
+        return
+    # A renderer may read the status from view.response, as that of JSON:API does to tell errors from data.
+    attributes = vars(view)
+    before = attributes.get("response")
+    attributes["response"] = made
+    try:
         made.render()
+    finally:
+        if before is None:
+            del attributes["response"]
+        else:
+            attributes["response"] = before
 
 
 def render_data(view: APIView, data: Any, status: int) -> HttpResponse:

@@ -186,6 +186,18 @@ class TestEnvelopes:
         assert response.cookies["refused"].value == "missing-key"
         assert "Idempotent-Replayed" not in response.headers
 
+    @pytest.mark.parametrize(("key", "handling"), [(None, answers()), ("key", marks_for_rollback(201))])
+    def test_a_renderer_finds_the_status_of_a_refusal_on_the_view(self, site, key, handling):
+        class Renderer(JSONRenderer):
+            def render(self, data, accepted_media_type=None, renderer_context=None):
+                return super().render({"status": renderer_context["view"].response.status_code})
+
+        def answer(view, error):
+            return Response({}, status=418)
+
+        site.add(viewset(Handling(handling), {}, get_idempotency_error_response=answer, renderer_classes=[Renderer]))
+        assert json.loads(site.send(key).content) == {"status": 418}
+
     @pytest.mark.wide
     def test_a_project_can_render_a_problem_with_a_template(self, site):
         def answer(view, error):
