@@ -19,10 +19,11 @@ part_lint_and_soak() {
     tox run-parallel --parallel=3 --parallel-no-spinner -e soak,lint,docs,dist
 }
 
-# protect() under real tracers, the oldest stripe with dj-stripe, and django-celery-beat. Each has one process.
+# Common stacks, real tracers, the oldest stripe with dj-stripe, and django-celery-beat. Each has one process.
 part_other_packages() {
     install_project
-    tox run-parallel --parallel=2 --parallel-no-spinner -e tracers,djstripe,beat
+    install_redis
+    tox run-parallel --parallel=2 --parallel-no-spinner -e stacks,tracers,djstripe,beat
 }
 
 # The latest release's example project, with that release's tests of it, on today's package.

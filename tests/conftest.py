@@ -34,6 +34,9 @@ TIERS = ("quick", "wide", "full", "thorough")
 LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "clusters": "thorough", "extras": "full"}
 """Not even imported before these tiers: they need packages and services that most machines lack."""
 
+collect_ignore = ["stacks"]
+"""In no tier: ``tox -e stacks`` installs its packages, and names the folder."""
+
 MOST_WORKERS = 4
 """Processes that test side by side. Some tests hold a hundred connections, and the server has 500."""
 
