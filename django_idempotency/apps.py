@@ -19,7 +19,7 @@ class IdempotencyConfig(AppConfig):
         from .conf import current, problems
         from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers
-        from .internals.django.signals import connect_first
+        from .internals.django.signals import wrap_receivers
         from .management.migration_guard import refuse_to_drop_unfinished
         from .management.without_migrations import replace_plain_tables
         from .monitoring import counting  # noqa: F401
@@ -37,7 +37,7 @@ class IdempotencyConfig(AppConfig):
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )
         pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
-        connect_first(user_login_failed, failed_logins.notice_failed_login)
+        wrap_receivers(user_login_failed, failed_logins.keep_writes)
         watch_handlers()
         watch_queues()
         # Faults of the settings are for the system check to report, with their hints.

@@ -7,6 +7,7 @@ import sys
 from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import cache
 from hashlib import sha256
 from inspect import ismethod
@@ -202,8 +203,6 @@ def by_credential(request: Any) -> str | None:
     """
     if would_authenticate(request, "auth"):
         return None
-    if application := _name_application(getattr(request, "auth", None)):
-        return application
     # Before the user, whose look-up can replace the credential. If that look-up fails, no variable may show the secret.
     digest = _digest_credential(getattr(request, "auth", None))
     if digest is None or has_doubtful_user(request):
@@ -211,7 +210,28 @@ def by_credential(request: Any) -> str | None:
     user = by_user(request)
     if not digest:
         return user
+    if user and is_login_token(request.auth) and not names_login_tokens.get():
+        return user
     return f"{user or ''}/{digest}"
+
+
+names_login_tokens = ContextVar("django_idempotency_names_login_tokens", default=False)
+"""Set to find the records of format 6, where such a token was a caller."""
+
+
+def is_login_token(credential: Any) -> bool:
+    """Return ``True`` for a token of django-rest-knox that expires. Its client logs in again, and gets another."""
+    is_of_knox = any(base.__module__ == "knox.models" for base in credential.__class__.__mro__)
+    return is_of_knox and credential.expiry is not None
+
+
+def name_application(request: Any) -> str | None:
+    """Return the OAuth application whose token acts for no user, as with client credentials. It outlasts its tokens."""
+    token = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
+    if not (isinstance(token, Model) and _is_access_token(token)) or getattr(token, "user_id", None) is not None:
+        return None
+    application = getattr(token, "application_id", None) or getattr(token, "client_id", None)
+    return None if application is None else f"/application:{application}"
 
 
 def has_doubtful_user(request: Any) -> bool:
@@ -225,8 +245,6 @@ def has_doubtful_user(request: Any) -> bool:
 
 def _digest_credential(credential: Any) -> str | None:
     """Return the kind and the hash of an API key, an empty text for what counts for its user, or None for the rest."""
-    if is_login_token(credential) and not vars(credential).setdefault(IS_CALLER, False):
-        return ""
     if isinstance(credential, Model):
         if _is_nobody(credential.pk) or _is_new_each_time(credential) or _is_access_token(credential):
             return None
@@ -249,29 +267,10 @@ GENERIC = (None, by_user, by_credential)
 def caller_of(request: Any) -> str | None:
     """Return the principal if neither the policy nor the settings name a ``scope``."""
     credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
-    application = None if credential is None else _name_application(credential)
-    if credential is not None and not (application or _is_renewed(credential) or is_login_token(credential)):
+    if credential is not None and not _is_renewed(credential) and not name_application(request):
         _warn_if_shared(credential.__class__)
     del credential  # The look-up of the user may fail, and the report of that error would show it.
-    return by_user(request) or application
-
-
-def _name_application(token: Any) -> str | None:
-    """Return the OAuth application whose token acts for no user, as with client credentials. It outlasts its tokens."""
-    if not (isinstance(token, Model) and _is_access_token(token)) or getattr(token, "user_id", None) is not None:
-        return None
-    application = getattr(token, "application_id", None) or getattr(token, "client_id", None)
-    return None if application is None else f"/application:{application}"
-
-
-IS_CALLER = "_idempotency_is_caller"
-"""``by_credential`` leaves this attribute on a login token. If it is True, the token is named as in format 6."""
-
-
-def is_login_token(credential: Any) -> bool:
-    """Return ``True`` for a token of django-rest-knox that expires. Its client logs in again, and gets another."""
-    is_of_knox = any(base.__module__ == "knox.models" for base in credential.__class__.__mro__)
-    return is_of_knox and credential.expiry is not None
+    return by_user(request)
 
 
 def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
@@ -285,8 +284,8 @@ def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
         credential = getattr(request, "auth", None) or getattr(request, "access_token", None)
     if credential:
         return (
-            "a function that returns the id of the client, which outlasts its tokens. In a JSON Web Token, that "
-            "is the claim 'sub'"
+            "a function that returns the id of the client, which outlasts its tokens. With django-oauth-toolkit, that "
+            "is the token's application_id, and in a JSON Web Token the claim 'sub'"
         )
     advice = (
         "django_idempotency.scopes.by_user_or_session for visitors, or to a function that returns the id of the "

@@ -20,7 +20,7 @@ from ..discovery.protections import drf_inspection, ninja_inspection, protection
 from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
 from ..http.special_cases.tenants import ADVICE
-from ..scopes import GENERIC, by_user, by_user_or_session, have_tenants_schemas, written_to
+from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
 from .ids import build_message
 from .policies import alias_of
 from .settings import check_listed, follows_key
@@ -153,7 +153,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
         )
     if policy.scope in GENERIC and not protection.own_scope:
         if not policy.allow_anonymous or policy.mode is IdempotencyMode.PHASED:
-            yield from _check_anonymous(protection, policy)
+            yield from _check_anonymous(protection)
     elif protection.skips_decorator and policy.verify is None:
         yield build_message(
             "W045",
@@ -201,14 +201,7 @@ def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
             )
 
 
-def _check_anonymous(protection: Protection, policy: ResolvedPolicy) -> Iterator[CheckMessage]:
-    if protection.admits_api_keys and policy.scope is by_user:
-        yield build_message(
-            "W023",
-            "It admits callers by an API key, and its scope names only users, so they get 403 anonymous-scope.",
-            "Remove scope=by_user from its policy or the settings. The default scope names each API key.",
-            protection.view,
-        )
+def _check_anonymous(protection: Protection) -> Iterator[CheckMessage]:
     why = protection.anonymous
     if protection.asks_middleware and not _has_authentication_middleware():
         why = "takes its caller from request.user, and no AuthenticationMiddleware sets it"

@@ -166,7 +166,6 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
         identity=id(original_of(cls)),
         own_scope=overrides(cls, "get_idempotency_scope"),
         anonymous=_why_anonymous(view),
-        admits_api_keys=_admits_api_keys(view),
         skips_decorator=_admits_all(view) and any(map(has_unknown_decorator, called)),
         skipped_guard=find_access_decorator(*called),
         models=models,
@@ -228,8 +227,9 @@ def _why_anonymous(view: ViewInUse) -> str | None:
     permissions = _read_attribute(view, "permission_classes")
     if not isinstance(permissions, list | tuple):  # perhaps a property
         return None
-    needs_api_key = any(evaluate_permission(each, checks_api_key) for each in permissions) and not _admits_all(view)
-    if not authentication and not needs_api_key and not overrides(view.cls, "get_authenticators"):
+    if _admits_api_keys(view):
+        return None
+    if not authentication and not overrides(view.cls, "get_authenticators"):
         return "has no authentication classes"
     return "admits anonymous callers by its permission classes" if _admits_all(view) else None
 

@@ -112,7 +112,6 @@ class Protection:
     :param own_scope: the view overrides ``get_idempotency_scope``.
     :param asks_middleware: a middleware authenticates the callers, and not the view.
     :param anonymous: why callers can be anonymous, if that is certain.
-    :param admits_api_keys: an API key is enough to call the view, without a user.
     :param skips_decorator: the view lets everybody in, and a replay skips a decorator of its handler.
     :param skipped_guard: the module of a decorator of its handler that is known to check access.
     :param models: the models that the view names, as ``find_named_models`` returns them.
@@ -127,7 +126,6 @@ class Protection:
     asks_middleware: bool = False
     anonymous: str | None = None
     skips_decorator: bool = False
-    admits_api_keys: bool = False
     skipped_guard: str | None = None
     models: frozenset[Any] = frozenset()
     meant_for: frozenset[str] = frozenset()

@@ -5,7 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from ..internals.rest_framework import find_operands
+from rest_framework.permissions import AllowAny
+
+from ..internals.rest_framework import evaluate_permission
 from ..scopes import by_credential
 
 
@@ -14,8 +16,14 @@ def checks_api_key(permission_class: Any) -> bool:
 
 
 def name_api_key(view: Any, request: Any) -> str | None:
-    """Return a hash of the whole key. Only who knows a key can have its name, so this need not verify it again."""
-    for permission in find_operands(view.get_permissions()):
-        if checks_api_key(type(permission)) and (key := permission.get_key(request)):
-            return by_credential(SimpleNamespace(auth=key))
-    return None
+    """Return a hash of a valid key that admits the caller by itself. Another permission may tell callers apart."""
+    keys = []
+
+    def is_met_by_key(permission: Any) -> bool:
+        if checks_api_key(type(permission)) and permission.has_permission(request, view):
+            keys.append(permission.get_key(request))
+            return True
+        return type(permission) is AllowAny
+
+    is_enough = all(evaluate_permission(each, is_met_by_key) for each in view.get_permissions())
+    return by_credential(SimpleNamespace(auth=keys[0])) if is_enough and keys else None

@@ -37,8 +37,9 @@ from ..http.requests import has_key, read_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_connection_failure
+from .api_keys import name_api_key
 from .compact import with_compact_records
-from .hooks import Hooks, read_view_content
+from .hooks import Hooks, overrides, read_view_content
 from .policies import actions_of, find_plan
 from .responses import (
     DENIALS,
@@ -152,6 +153,11 @@ class Guard(FrameworkAdapter):
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return self._view.get_idempotency_scope(self.view_request, policy)
+
+    def name_client(self) -> str | None:
+        if overrides(type(self._view), "get_idempotency_scope"):
+            return None
+        return super().name_client() or name_api_key(self._view, self.view_request)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         view = self._view

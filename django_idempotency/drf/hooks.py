@@ -18,8 +18,7 @@ from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..http.problems import problem_response
 from ..http.requests import read_content, read_key
 from ..internals.rest_framework import django_request
-from ..scopes import by_credential, by_user, caller_of, is_authenticated
-from .api_keys import name_api_key
+from ..scopes import by_user, caller_of
 
 if TYPE_CHECKING:
     _Base = APIView
@@ -57,10 +56,7 @@ class Hooks(_Base):
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:
         """Return the principal that the key belongs to. If it is empty, the request is refused."""
-        principal = (policy.scope or caller_of)(request)
-        if principal is None and policy.scope in (None, by_credential) and not is_authenticated(request):
-            return name_api_key(self, request)
-        return principal
+        return (policy.scope or caller_of)(request)
 
     def get_idempotency_fingerprint(self, request: Request, policy: ResolvedPolicy) -> Content:
         """Return what a retry with the same key must repeat."""

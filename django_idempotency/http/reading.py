@@ -28,7 +28,17 @@ from ..core.states import IdempotencyMode
 from ..internals.django.requests import parsed_form, would_authenticate
 from ..keys import FORM_FIELD
 from ..notices import warn_once
-from ..scopes import GENERIC, GUEST_NAME, IS_CALLER, advise_scope, by_user, caller_of, is_authenticated, is_login_token
+from ..scopes import (
+    GENERIC,
+    GUEST_NAME,
+    advise_scope,
+    by_user,
+    by_user_or_session,
+    caller_of,
+    is_authenticated,
+    is_login_token,
+    name_application,
+)
 from ..signals import report
 from ..storage.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
@@ -61,6 +71,9 @@ class Reader:
 
     def is_anonymous(self) -> bool:
         return not is_authenticated(self.view_request)
+
+    def name_client(self) -> str | None:
+        return name_application(self.view_request)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         user = principal if principal and policy.scope is None else partial(by_user, self.request)
@@ -108,7 +121,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
             return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(view_request) is None:
-            raise AnonymousScope
+            principal = _require_client(policy, reader)
         scope = build_scope(principal, plan.endpoint)
         content = reader.read_content(policy, principal)
         if policy.fingerprint.include:
@@ -127,6 +140,15 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         raise
 
 
+def _require_client(policy: ResolvedPolicy, reader: Reader) -> str:
+    """Name a partner that has no user. Not so under a scope of the project, which refuses such callers on purpose."""
+    is_ours = policy.scope in (*GENERIC, by_user_or_session)
+    client = reader.name_client() if is_ours and not is_authenticated(reader.view_request) else None
+    if client is None:
+        raise AnonymousScope
+    return client
+
+
 def _find_former_principal(plan: Plan, reader: Reader, key: str) -> str | None:
     """Return the name that the caller had when the key was recorded, if that was another one."""
     request, view_request = reader.request, reader.view_request
@@ -134,13 +156,12 @@ def _find_former_principal(plan: Plan, reader: Reader, key: str) -> str | None:
     if hasattr(getattr(request, "session", None), GUEST_NAME):
         reader.is_guest = True
         return find_former_principal(request, plan, key, read_again)
-    if plan.policy.scope is None or would_authenticate(view_request, "auth"):
+    if plan.policy.scope in (None, by_user) or would_authenticate(view_request, "auth"):
         return None
-    token = getattr(view_request, "auth", None)
-    if is_login_token(token) and hasattr(token, IS_CALLER):
+    if is_login_token(getattr(view_request, "auth", None)):
         from ..compat.records.login_tokens import find_principal_of_token
 
-        return find_principal_of_token(token, plan, key, read_again)
+        return find_principal_of_token(plan, key, read_again)
     return None
 
 

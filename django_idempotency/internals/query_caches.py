@@ -14,5 +14,6 @@ def is_cached_by_cacheops(model: Any) -> bool:
 
 
 def is_cached_by_cachalot(model: Any) -> bool:
+    cachalot = import_string("cachalot.settings.cachalot_settings")
     is_cachable = import_string("cachalot.utils.is_cachable")
-    return bool(getattr(settings, "CACHALOT_ENABLED", True) and is_cachable(model._meta.db_table))
+    return bool(cachalot.CACHALOT_ENABLED and cachalot.CACHALOT_DATABASES and is_cachable(model._meta.db_table))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 from django.http import HttpRequest
@@ -16,21 +16,17 @@ def django_request(request: Request) -> HttpRequest:
 
 
 def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
-    """Apply ``holds`` to the classes in ``A | B`` and ``A & B``. Only a request could evaluate them otherwise."""
-    if not isinstance(permission, OperandHolder):
+    """Apply ``holds`` to the classes in ``A | B`` and ``A & B``, or to the instances in an instance of those."""
+    if isinstance(permission, OperandHolder):
+        operator: Any = permission.operator_class
+        operands = (permission.op1_class, permission.op2_class)
+    elif type(permission) in (AND, OR):
+        operator = type(permission)
+        operands = (permission.op1, permission.op2)
+    else:
         return holds(permission)
-    operator: Any = permission.operator_class
-    results = (evaluate_permission(each, holds) for each in (permission.op1_class, permission.op2_class))
+    results = (evaluate_permission(each, holds) for each in operands)
     return any(results) if operator is OR else all(results)
-
-
-def find_operands(permissions: Iterable[Any]) -> Iterator[Any]:
-    """Yield the instances of permissions, also those in ``A | B`` and ``A & B``."""
-    for permission in permissions:
-        if type(permission) in (AND, OR):
-            yield from find_operands([permission.op1, permission.op2])
-        else:
-            yield permission
 
 
 def with_method(request: Request, method: str) -> Request:

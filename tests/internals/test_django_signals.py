@@ -1,12 +1,13 @@
 from django.dispatch import Signal
 
-from django_idempotency.internals.django.signals import connect_first
+from django_idempotency.internals.django.signals import wrap_receivers
 
 
-def test_a_receiver_that_is_connected_first_is_called_before_earlier_ones():
+def test_a_signal_calls_the_wrapper_of_a_receiver_that_is_connected_later():
+    def receiver(**_):
+        return "answer"
+
     signal = Signal()
-    earlier, ours = (lambda **_: "earlier"), (lambda **_: "ours")
-    signal.connect(earlier)
-    for _ in range(2):
-        connect_first(signal, ours)
-    assert [answer for _, answer in signal.send(None)] == ["ours", "earlier"]
+    wrap_receivers(signal, lambda each: lambda **arguments: f"wrapped {each(**arguments)}")
+    signal.connect(receiver)
+    assert [answer for _, answer in signal.send(None)] == ["wrapped answer"]

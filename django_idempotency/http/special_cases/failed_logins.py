@@ -5,50 +5,54 @@ A wrong password usually ends in a 403, which rolls the view back. A key must no
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
+from contextlib import ExitStack
 from copy import copy
+from functools import partial, wraps
 from typing import Any
-
-from django.contrib.auth.signals import user_login_failed
 
 from ...claims.atomic import TransactionalClaim
 from ...claims.claim import find_current_claim
 from ...claims.watched_rows import is_write
-from ...internals.django import db
+from ...internals.django.signals import Receiver
+
+logger = logging.getLogger("django_idempotency")
 
 
-def notice_failed_login(signal: object, sender: object, **arguments: Any) -> None:  # noqa: ARG001
-    """It must be the first receiver, to see the writes of the others."""
+def keep_writes(receiver: Receiver) -> Receiver:
+    """Return a receiver that is called once more if it has written, and the claim has rolled that back."""
     claim = find_current_claim()
     while claim is not None and claim.outer is not None:
         claim = claim.outer
-    if isinstance(claim, TransactionalClaim) and not claim.patches.is_ending:
-        # A copy, because a receiver may note on the request that it has counted this failure.
-        _FailedLogin(claim, sender, arguments | {"request": copy(arguments.get("request"))})
+    if not isinstance(claim, TransactionalClaim):
+        return receiver
+    return wraps(receiver)(partial(_call_and_watch, claim, receiver))
 
 
-class _FailedLogin:
-    """An execute wrapper. If nothing is written, as by a receiver that counts in a cache, nothing is sent again."""
+def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> Any:
+    # A copy, because the receiver may note on the request that it has counted this failure.
+    again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
+    has_written = False
 
-    def __init__(self, claim: TransactionalClaim, sender: object, arguments: dict[str, Any]) -> None:
-        self._claim = claim
-        self._sender = sender
-        self._arguments = arguments
-        self._has_written = False
-        self._connections = [block.connection for block in claim.transactions.blocks.values()]
-        for connection in self._connections:
-            db.wrappers_of(connection).insert(0, self)
-        claim.after_end.append(self._send_again_if_undone)
+    def watch(execute: Callable[..., Any], sql: object, *others: Any) -> Any:
+        nonlocal has_written
+        has_written |= is_write(sql)
+        return execute(sql, *others)
 
-    def __call__(self, execute: Callable[..., Any], sql: object, *arguments: Any) -> Any:
-        if is_write(sql) and not self._claim.patches.is_ending:
-            self._has_written = True
-        return execute(sql, *arguments)
+    with ExitStack() as stack:
+        for block in claim.transactions.blocks.values():
+            stack.enter_context(block.connection.execute_wrapper(watch))
+        result = receiver(**arguments)
+    if has_written:
+        claim.after_end.append(partial(_call_if_undone, claim, again))
+    return result
 
-    def _send_again_if_undone(self) -> None:
-        for connection in self._connections:
-            db.wrappers_of(connection).remove(self)
-        claim = self._claim
-        is_undone = claim.ended is not None or claim.has_undone_exception or claim.health.broken_by_view
-        if self._has_written and is_undone:
-            user_login_failed.send_robust(self._sender, **self._arguments)
+
+def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object]) -> None:
+    if claim.ended is None and not claim.has_undone_exception and not claim.health.broken_by_view:
+        return
+    try:
+        again()
+    except Exception:
+        logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)

@@ -13,16 +13,16 @@ from ..plan import Plan
 _LARGEST_JSON = 16 * 1024
 """A larger body is not parsed once more for a warning."""
 
+_ENVELOPES = ("", "data.", "data.attributes.")
+"""Where a parser may find a field. The last is that of JSON:API."""
+
 
 def warn_if_field_is_missed(plan: Plan, body: Body) -> None:
     rules = plan.policy.fingerprint
     sent = set(_read_paths(body))
     left_out = {_simplify(path) for path in sent if not rules.counts(path)}
-    is_any_found = not sent.isdisjoint(rules.include)
     for path in set(rules.include) - sent:
-        wanted = _simplify(path)
-        is_moved = not is_any_found and any(each.endswith(f".{wanted}") for each in left_out)
-        if wanted in left_out or is_moved:
+        if any(prefix + _simplify(path) in left_out for prefix in _ENVELOPES):
             warn_once(
                 plan.endpoint,
                 "%s does not compare %r, because clients send that field under another path, as in camel case. A "

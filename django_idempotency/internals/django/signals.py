@@ -1,13 +1,18 @@
-"""A signal calls its receivers in the order of their connection, which depends on INSTALLED_APPS."""
+"""A signal has no public way to tell what each of its receivers has done."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
 
+Receiver = Callable[..., Any]
 
-def connect_first(signal: Any, receiver: Callable[..., Any]) -> None:
-    """Connect a receiver in front of all others. Call this while Django starts, before any thread sends the signal."""
-    signal.disconnect(receiver)
-    signal.connect(receiver)
-    signal.receivers.insert(0, signal.receivers.pop())
+
+def wrap_receivers(signal: Any, wrap: Callable[[Receiver], Receiver]) -> None:
+    """Whenever the signal is sent, let it call ``wrap(receiver)`` in the place of each synchronous receiver."""
+
+    def find_receivers(sender: object) -> tuple[list[Receiver], list[Receiver]]:
+        synchronous, asynchronous = type(signal)._live_receivers(signal, sender)
+        return [wrap(each) for each in synchronous], asynchronous
+
+    signal._live_receivers = find_receivers

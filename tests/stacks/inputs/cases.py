@@ -4,7 +4,7 @@ from datetime import timedelta
 from uuid import uuid4
 
 import pytest
-from django.contrib.auth import authenticate
+from django.contrib.auth import authenticate, user_login_failed
 from django.contrib.auth.models import Group, User
 from django.core import checks
 from django.core.cache import cache
@@ -16,7 +16,7 @@ from knox.models import AuthToken
 from oauth2_provider.contrib.rest_framework import OAuth2Authentication, TokenHasScope
 from oauth2_provider.models import AccessToken, Application
 from rest_framework.exceptions import PermissionDenied
-from rest_framework.permissions import IsAuthenticated
+from rest_framework.permissions import BasePermission, IsAuthenticated
 from rest_framework.response import Response
 from rest_framework.test import APIClient
 from rest_framework.views import APIView
@@ -70,16 +70,24 @@ def test_axes_locks_a_caller_with_keys_out_as_it_does_one_without(
     def pay_out(view, request):
         if authenticate(request._request, username="ann", password=request.data["password"]):
             return Response(status=201)
+        create_row(view, request)
         if refusal == "raised":
             raise PermissionDenied
         return Response(status=403 if refusal == "returned" else 402)
+
+    def send_mail(**_):
+        mails.append("warning")
 
     cache.clear()
     settings.AXES_HANDLER = f"axes.handlers.{handler}"
     settings.AXES_RESET_COOL_OFF_ON_FAILURE_DURING_LOCKOUT = resets_cool_off
     post = serve({"mode": mode}, ann, post=pay_out)
+    mails = []
+    user_login_failed.connect(send_mail)
     statuses = [post({"password": each}, key=uuid4().hex).status_code for each in ("a", "b", "c", "right")]
+    user_login_failed.disconnect(send_mail)
     assert [status == 429 for status in statuses] == [False, False, True, True]
+    assert len(mails) == 4
 
 
 def issue_token(application):
@@ -107,11 +115,31 @@ def test_a_partner_with_an_api_key_gets_its_own_replay(serve, permission):
     assert retry.json() == first.json() != other.json()
 
 
-@pytest.mark.parametrize(("scope", "is_reported"), [(None, False), (scopes.by_user, True)])
-def test_a_check_reports_api_keys_only_under_a_scope_that_cannot_name_them(serve, scope, is_reported):
-    serve({"scope": scope}, authentication_classes=[], permission_classes=[HasAPIKey])
-    messages = [each.msg for each in checks.run_checks(tags=["idempotency"]) if each.id.endswith("W023")]
-    assert ["API key" in each for each in messages] == [True] * is_reported
+class IsSigned(BasePermission):
+    """It may know which of the people behind one API key is calling."""
+
+    def has_permission(self, request, view):
+        return True
+
+
+def test_an_api_key_names_nobody_if_another_permission_has_admitted_the_caller(serve):
+    valid = f"Api-Key {APIKey.objects.create_key(name='app')[1]}"
+    for permission, credentials in [(HasAPIKey & IsSigned, valid), (HasAPIKey | IsSigned, "Api-Key undefined")]:
+        post = serve(authentication_classes=[], permission_classes=[permission])
+        assert post(credentials=credentials).status_code == 403
+
+
+def test_callers_who_share_an_api_key_still_run_unprotected_with_allow_anonymous(serve):
+    post = serve({"allow_anonymous": True}, authentication_classes=[], permission_classes=[HasAPIKey])
+    credentials = f"Api-Key {APIKey.objects.create_key(name='app')[1]}"
+    assert post(credentials=credentials).json() != post(credentials=credentials).json()
+
+
+@pytest.mark.parametrize(("permission", "is_reported"), [(HasAPIKey, False), (HasAPIKey & IsSigned, True)])
+def test_a_check_reports_partners_only_if_they_need_a_scope_of_the_project(serve, permission, is_reported):
+    serve(authentication_classes=[], permission_classes=[permission])
+    hints = [each.hint for each in checks.run_checks(tags=["idempotency"]) if each.id.endswith("W023")]
+    assert ["id of the client" in each for each in hints] == [True] * is_reported
 
 
 class TestKnox:

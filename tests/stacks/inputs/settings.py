@@ -5,7 +5,7 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memor
 INSTALLED_APPS = [
     "django.contrib.auth",
     "django.contrib.contenttypes",
-    "axes",  # before this app, so that its receiver is connected first
+    "axes",
     "django_idempotency",
     "knox",
     "oauth2_provider",
