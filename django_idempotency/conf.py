@@ -24,6 +24,7 @@ from .core.outcome_rules import OutcomeRules
 from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
 from .core.setting_texts import to_boolean, to_duration, to_integer, to_list, to_mode
 from .core.states import IdempotencyMode
+from .core.wording import spell_duration
 
 
 @dataclass(frozen=True)
@@ -310,9 +311,8 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
                 faults.append((str(error), setting.help))
     usual, longest = values["RETENTION"], values["MAX_RETENTION"]
     if not faults and usual > longest:
-        faults.append(
-            (f"IDEMPOTENCY['RETENTION'] ({usual}) exceeds MAX_RETENTION ({longest}).", "Raise MAX_RETENTION.")
-        )
+        fault = f"IDEMPOTENCY['RETENTION'] ({spell_duration(usual)}) exceeds MAX_RETENTION ({spell_duration(longest)})."
+        faults.append((fault, "Raise MAX_RETENTION."))
     return values, faults
 
 

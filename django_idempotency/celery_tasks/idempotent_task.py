@@ -22,6 +22,7 @@ from ..conf import current
 from ..core.arguments import signature_of
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
+from ..core.wording import spell_duration
 from ..internals.celery import HookedTask, hiding_options, is_shutdown, read_eta, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
@@ -198,7 +199,7 @@ class IdempotentTask(HookedTask):
         retry = decide_retry(headers, exc, self._find_pause(options), limits)
         if retry is None:
             raise self.MaxRetriesExceededError(
-                f"{self.name} gave up after {self.give_up_after}. The last reason was: {exc!r}"
+                f"{self.name} gave up after {spell_duration(self.give_up_after)}. The last reason was: {exc!r}"
             ) from exc
         if isinstance(exc, IdempotencyError):
             options["countdown"] = retry.pause

@@ -12,7 +12,7 @@ from django.db.migrations.loader import MigrationLoader
 
 from ..conf import current
 from ..core.policy import ResolvedPolicy
-from ..core.wording import advise_to_migrate, in_seconds
+from ..core.wording import advise_to_migrate, in_words, spell_duration
 from ..http.special_cases.forms import polls_on_double_click
 from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ..retention.intervals import alarming_reach, needed_reach
@@ -176,16 +176,16 @@ def _check_server(connection: BaseDatabaseWrapper, policies: Policies) -> Iterat
     if longest >= 2 * server.deadlock_timeout:
         yield build_message(
             "W038",
-            f"On {alias!r} a duplicate may wait {in_seconds(longest)} (max_wait), and deadlock_timeout is "
-            f"{in_seconds(server.deadlock_timeout)}. If the duplicate holds a row that the first request "
+            f"On {alias!r} a duplicate may wait {spell_duration(longest)} (max_wait), and deadlock_timeout is "
+            f"{spell_duration(server.deadlock_timeout)}. If the duplicate holds a row that the first request "
             "needs, PostgreSQL may cancel the first request.",
             "Keep max_wait below twice the deadlock_timeout of the server.",
         )
     if timedelta(0) < server.statement_timeout <= longest:
         yield build_message(
             "W039",
-            f"On {alias!r} a duplicate may wait {in_seconds(longest)} (max_wait), and statement_timeout ends "
-            f"that after {in_seconds(server.statement_timeout)}, so it gets 503 store-unavailable, not 409.",
+            f"On {alias!r} a duplicate may wait {spell_duration(longest)} (max_wait), and statement_timeout ends "
+            f"that after {spell_duration(server.statement_timeout)}, so it gets 503 store-unavailable, not 409.",
             "Keep max_wait below the statement_timeout of the role, the database and OPTIONS.",
         )
 
@@ -260,18 +260,18 @@ def _check_partitions(alias: str, cover: timedelta, may_create: bool, policies: 
     left = cover - needed_reach(longest)
     is_too_short = left < timedelta(0)
     if cover >= alarming_reach(longest):
-        consequence = f"Functions may keep theirs for {current().MAX_RETENTION}, and are refused without a partition."
+        limit = spell_duration(current().MAX_RETENTION)
+        consequence = f"Functions may keep theirs for {limit}, and are refused without a partition."
     elif may_create:
         consequence = "If nobody makes more, a request has to."
     elif is_too_short:
         consequence = "Claims are refused with 503."
     else:
-        consequence = f"Claims are refused with 503 in {left.total_seconds() / 86400:.1f} days, if nobody makes more."
-    days = cover / timedelta(days=1)
-    reach = f"end {days:.1f} days from now" if cover else "do not cover this moment"
+        consequence = f"Claims are refused with 503 in {in_words(left)}, if nobody makes more."
+    reach = f"end {in_words(cover)} from now" if cover else "do not cover this moment"
     yield build_message(
         "E036" if is_too_short and not may_create else "W037",
-        f"The partitions of {alias!r} {reach}, and records are kept for {longest}. {consequence}",
+        f"The partitions of {alias!r} {reach}, and records are kept for {spell_duration(longest)}. {consequence}",
         f"Run manage.py idempotency partitions --database {alias} as the owner of the table, once a day, or "
         "the task make_partitions. If that changes nothing, a partition is being detached: run idempotency prune.",
     )

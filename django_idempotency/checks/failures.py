@@ -45,7 +45,7 @@ def report_failing_keys(alias: str, number: int) -> Iterator[CheckMessage]:
         yield build_message(
             "W070",
             f"{number_of(number, 'key')} on {alias!r} failed repeatedly. The oldest: {oldest}.",
-            f"manage.py idempotency show {oldest} says why, and what is done already, such as a charge. Mend the "
+            f"manage.py idempotency show {oldest} says why, and what is done already, such as a charge. Fix the "
             "cause, and a retry or a sweeper finishes the rest.",
         )
 

@@ -54,15 +54,20 @@ HEALTH = {
     "W053": "Decide what needs review",
     "W084": "Keep the keys out of publications",
     "W074": "Keep encryption keys",
-    "W073": "Mend what keeps failing",
-    "W070": "Mend what keeps failing",
-    "W071": "Mend what keeps failing",
+    "W073": "Look up the error of what keeps failing",
+    "W070": "Look up the error of what keeps failing",
+    "W071": "Look up the error of what keeps failing",
 }
 """The checks whose result can change from one day to the next, with the same code and settings. Each belongs to a line
 of docs/how-to/production.md."""
 
 # Fifteen sweeps of the schedule that this package proposes. No restart of a service or of cron takes that long.
 _NO_SWEEP = timedelta(minutes=15)
+
+_SLOW_SWEEPER = (
+    "A sweeper runs, but does not keep up. Its log says why. Raise sweep --concurrency, or sweep_concurrency "
+    "of beat_schedule(). If other Celery tasks hold it up, give it workers of its own with queue=."
+)
 
 # One daily run of ``prune`` may fail.
 _NO_PRUNING = timedelta(days=2)
@@ -99,6 +104,12 @@ def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> I
         yield from _check_vacuum(connection)
 
 
+def name_remedy(fault: CheckMessage) -> str:
+    if fault.hint == _SLOW_SWEEPER:
+        return "Let the sweeper keep up"  # It is scheduled already.
+    return HEALTH[short_id(fault)]
+
+
 def adjust_level(message: CheckMessage) -> CheckMessage:
     """Give a message about the store's health the level that fits the command, which stops at an error.
 
@@ -130,10 +141,7 @@ def _check_sweeper(alias: str, number: int, longest: timedelta) -> Iterator[Chec
         is_counted = False
     is_sweeping = ago is not None and ago <= _NO_SWEEP
     if is_sweeping:
-        hint = (
-            "A sweeper runs, but does not keep up. Its log says why. Raise sweep --concurrency, or sweep_concurrency "
-            "of beat_schedule(). If other Celery tasks hold it up, give it workers of its own with queue=."
-        )
+        hint = _SLOW_SWEEPER
     else:
         hint = (
             f"Run manage.py idempotency sweep --forever, or Celery beat with the tasks of this app, for {alias!r}. "

@@ -132,7 +132,8 @@ def check_routing() -> Iterator[CheckMessage]:
         yield build_message(
             "E006",
             f"Keys go to {alias!r}, where no other model is written, so no effect commits together with its key.",
-            "Let db_for_write of the router send IdempotencyKey where your models go, or set IDEMPOTENCY['USING'].",
+            "Let db_for_write of the router send IdempotencyKey where your models go, or name that database in "
+            "IDEMPOTENCY['USING']. IDEMPOTENCY['DATABASES'] must list it.",
         )
 
 
@@ -172,7 +173,8 @@ def check_model_admin(model: type[Model], policy: IdempotencyPolicy, admin: type
                 "E017",
                 f"The rows of {model.__name__} are on {of_rows!r}. The admin would keep the keys of its forms in "
                 f"another database, and {harm}.",
-                f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), or use Django's ModelAdmin.",
+                f"Set idempotency_policy = IdempotencyPolicy(using={of_rows!r}), which IDEMPOTENCY['DATABASES'] must "
+                "list, or use Django's ModelAdmin.",
                 admin,
             )
 
@@ -295,11 +297,15 @@ def _find_unlisted(setting: str, *headers: str | None) -> list[str]:
 def check_listed(alias: str, who: str, obj: object = None) -> Iterator[CheckMessage]:
     """Check that DATABASES lists the database that keys go to."""
     if alias not in current().DATABASES:
+        lists = "IDEMPOTENCY['DATABASES']"
+        if alias not in connections:
+            lists = f"settings.DATABASES and {lists},"
         yield build_message(
             "E004",
             f"{who} go to {alias!r}, which IDEMPOTENCY['DATABASES'] does not list, so each claim there fails.",
-            f"Add {alias!r} to IDEMPOTENCY['DATABASES'] and migrate it, or name {' or '.join(current().DATABASES)} in "
-            "IDEMPOTENCY['USING']. The field using of a policy replaces that setting.",
+            f"Add {alias!r} to {lists} and migrate it. If your models are written to "
+            f"{' or '.join(current().DATABASES)}, name that in IDEMPOTENCY['USING'] instead. The field using of a "
+            "policy replaces that setting.",
             obj,
         )
 

@@ -195,8 +195,9 @@ def _check_models(protection: Protection, alias: str) -> Iterator[CheckMessage]:
                 "E006",
                 f"The model is written to {written!r}, and the keys of the view go to {alias!r}, so they do "
                 "not commit together.",
-                f"If the view writes this model, set using={written!r} in its policy. If it only reads it, name the "
-                f"model in get_queryset() instead, or put @idempotent(using={alias!r}) on an extra action.",
+                f"If the view writes this model, set using={written!r} in its policy, which "
+                "IDEMPOTENCY['DATABASES'] must list. If it only reads it, name the model in get_queryset() instead, "
+                f"or put @idempotent(using={alias!r}) on an extra action.",
                 f"{dotted_path(model)} in {protection.view}",
             )
 

@@ -28,6 +28,7 @@ from ..core.errors import (
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.states import ClaimAnswer, ClaimRow, Record, RecordedResponse, Sealing
+from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.asgiref import shield_coroutines
 from ..internals.django import db
@@ -315,7 +316,7 @@ class Claim:
     def _refuse_if_idle_too_long(self, error: BaseException | None) -> None:
         """:raises SilentTooLong: the connection was probably closed by the idle timeout that we set."""
         if limit := self.find_elapsed_silence_limit():
-            reason = f"its session has ended, as it does after {limit.seconds:g} s without a statement"
+            reason = f"its session has ended, as it does after {spell_duration(limit.seconds)} without a statement"
             reason = f"{reason}. To allow more, raise {limit.option}"
             logger.error("%s was rolled back by the database: %s.", self.row.id, reason, exc_info=error)
             self.ended = RequestOutcome.UNAVAILABLE

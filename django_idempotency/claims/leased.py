@@ -13,6 +13,7 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.errors import BrokenTransaction, StoreUnavailable
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
+from ..core.wording import spell_duration
 from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.transaction_state import has_lost_connection
@@ -86,7 +87,9 @@ class CommittedClaim(Claim):
             return repeat_if_broken(connections[self.store.alias], lambda: self.store.release(row.id, row.owner_token))
         except DatabaseFailure:
             self.end_lease_later()  # first, because a log handler may need the database too
-            logger.exception("%s could not be released; its lease expires within %g s.", row.id, row.lease)
+            logger.exception(
+                "%s could not be released; its lease expires within %s.", row.id, spell_duration(row.lease)
+            )
             return False
 
     def end_lease_later(self) -> None:

@@ -34,6 +34,7 @@ from ..core.policy import MOST_CUT_OFF_RUNS
 from ..core.progress import Progress, Step
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record, RecordedResponse, State
+from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage import backlog
@@ -502,8 +503,8 @@ class PhasedClaim(CommittedClaim):
         if limit is None or attempts < MOST_CUT_OFF_RUNS or not any(map(may_be_idle_timeout, with_causes(error))):
             return None
         return NeedsReview(
-            f"the database keeps ending the next phase, which may go only {limit.seconds:g} s without a statement; "
-            f"raise {limit.option}"
+            f"the database keeps ending the next phase, which may go only {spell_duration(limit.seconds)} "
+            f"without a statement; raise {limit.option}"
         )
 
     def _time_for_sweeper(self, record: Record) -> float:

@@ -16,6 +16,7 @@ from .former_fields import former_field
 from .headers import PACKED, SENDFILE
 from .outcome_rules import OutcomeRules
 from .states import IdempotencyMode, RecordedResponse
+from .wording import spell_duration
 
 logger = logging.getLogger("django_idempotency")
 
@@ -60,8 +61,8 @@ class IdempotencyPolicy:
     :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
     :param key: ``callable(request)`` that returns the key or None. Use it if the key is not in the usual header.
         ``django_idempotency.keys`` has helpers for other headers, bodies and forms.
-    :param scope: ``callable(request) -> str`` that returns the owner of the key, instead of the authenticated user. An
-        empty string refuses the request.
+    :param scope: ``callable(request)`` that returns the owner of the key as a string, instead of the authenticated
+        user. It returns None if it cannot identify the caller, who is then refused. An empty string counts as None.
     :param fingerprint: which parts of the body and which headers must be the same in a retry.
     :param lease: how long a claim is valid without renewal. If you set it, here or in the settings, it also replaces
         RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
@@ -152,7 +153,8 @@ class IdempotencyPolicy:
         values.update(self.set_fields())
         if values["retention"] > max_retention:
             raise PolicyError(
-                f"retention={values['retention']} exceeds MAX_RETENTION={max_retention}. "
+                f"A retention of {spell_duration(values['retention'])} exceeds MAX_RETENTION "
+                f"({spell_duration(max_retention)}). "
                 "Raise IDEMPOTENCY['MAX_RETENTION'] or keep the record for a shorter time."
             )
         if self.lease is not None:
@@ -342,9 +344,9 @@ def duration(minimum: timedelta) -> Callable[[str, object], timedelta]:
         if not isinstance(value, timedelta):
             raise PolicyError(f"{name} must be a timedelta, not {value!r}.")
         if value < minimum:
-            raise PolicyError(f"{name} must be at least {minimum.total_seconds():g} s, not {value}.")
+            raise PolicyError(f"{name} must be at least {spell_duration(minimum)}, not {spell_duration(value)}.")
         if value > _LONGEST:
-            raise PolicyError(f"{name} must be at most {_LONGEST.days} days, not {value}.")
+            raise PolicyError(f"{name} must be at most {spell_duration(_LONGEST)}, not {spell_duration(value)}.")
         return value
 
     return validate

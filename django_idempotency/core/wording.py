@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 
-def number_of(n: int, one: str) -> str:
+def number_of(n: float, one: str) -> str:
     """Return, for example, ``1 record`` or ``2,000 records``."""
     noun = one if n == 1 else f"{one}s"
     return f"{n:,} {noun}"
@@ -17,11 +17,18 @@ def in_words(duration: timedelta) -> str:
     for unit, length in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * length:
             return f"{seconds // length:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    if seconds < 1:
+        return spell_duration(round(seconds, 2))
+    return number_of(round(seconds), "second")
 
 
-def in_seconds(duration: timedelta) -> str:
-    return f"{duration.total_seconds():g} s"
+def spell_duration(duration: timedelta | float) -> str:
+    """Return ``36 hours`` or ``1.5 seconds``. Unlike ``in_words`` it is exact, as a setting or a limit must be."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    for unit, length in (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1)):
+        if seconds and seconds % length == 0:
+            return number_of(int(seconds // length), unit)
+    return number_of(seconds or 0, "second")
 
 
 def visible(text: str) -> str:

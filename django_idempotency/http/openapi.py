@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from datetime import timedelta
 from typing import Any
 
 from ..conf import current
@@ -11,6 +10,7 @@ from ..core import errors
 from ..core.keys import BARE_KEY, MAX_KEY_LENGTH
 from ..core.outcome_rules import Decision
 from ..core.policy import ResolvedPolicy
+from ..core.wording import spell_duration
 from .problems import STATUSES
 
 PROBLEM: dict[str, Any] = {
@@ -129,7 +129,7 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
     sentences = [
         "Send a new key with each new intent, such as a UUID, and the same key with each retry.",
         f"A key belongs to {caller} and this endpoint.",
-        f"The response is kept for {_spell(policy.retention)}, and each retry gets it.",
+        f"The response is kept for {spell_duration(policy.retention)}, and each retry gets it.",
     ]
     if policy.compact:
         sentences.append("A retry may show the object as it is by then, or get 410 if it is gone.")
@@ -144,15 +144,6 @@ def _describe_key(policy: ResolvedPolicy) -> dict[str, Any]:
         "description": " ".join(sentences),
         "schema": schema,
     }
-
-
-def _spell(duration: timedelta) -> str:
-    """Return a duration in its largest whole unit, such as ``36 hours``."""
-    seconds = round(duration.total_seconds())
-    for unit, length in (("day", 86400), ("hour", 3600), ("minute", 60)):
-        if seconds % length == 0:
-            return f"{seconds // length} {unit}{'s' if seconds != length else ''}"
-    return f"{seconds} seconds"
 
 
 def _describe_content(policy: ResolvedPolicy) -> str:

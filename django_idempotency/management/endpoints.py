@@ -18,9 +18,8 @@ from ..checks import find_view_faults
 from ..checks.grouping import MessageGroup
 from ..checks.ids import short_id
 from ..conf import current
-from ..core.wording import number_of
+from ..core.wording import number_of, spell_duration
 from ..discovery.endpoints import Endpoint, find_endpoints
-from ..recovery.display import format_duration
 from .reports import NEEDS_ATTENTION, Options, Output
 
 
@@ -91,4 +90,4 @@ def _describe(endpoint: Endpoint) -> str:
     if policy is None:
         return "as get_idempotency_policy decides" if endpoint.is_protected else endpoint.view
     key = "key required" if policy.required else "key optional"
-    return f"{policy.mode.value}, {key}, kept for {format_duration(policy.retention)}"
+    return f"{policy.mode.value}, {key}, kept for {spell_duration(policy.retention)}"

@@ -20,7 +20,7 @@ from django.db import router
 from django.utils import timezone
 from django.utils.dateparse import parse_date, parse_datetime
 
-from ..core.wording import in_seconds, number_of, visible
+from ..core.wording import in_words, number_of, spell_duration, visible
 from ..monitoring import reconciling
 from ..monitoring.reconciling import Duplicates
 from . import reports
@@ -140,12 +140,12 @@ def _list_duplicates(output: Output, options: Options) -> None:
 def _describe(report: ReconcileReport, since: datetime) -> Iterator[str]:
     for found in report.found:
         number = number_of(found.count, "duplicate") if found.count else "no duplicates"
-        window = in_seconds(found.of.window)
+        window = spell_duration(found.of.window)
         yield f"{report.database}: {found.of.label} within {window}: {number} since {since:%Y-%m-%d %H:%M}"
         for each in found.first:
             values = ", ".join(f"{name}={visible(str(value))}" for name, value in each.values.items())
             rows = visible(f"{each.pk} repeats {each.earlier}")
-            yield f"  {rows} after {in_seconds(each.apart)}: {values}"
+            yield f"  {rows} after {in_words(each.apart)}: {values}"
         if more := found.count - len(found.first):
             yield f"  and {more} more"
     if report.error:

@@ -21,7 +21,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from ..checks import find_health_faults
-from ..checks.health import HEALTH
+from ..checks.health import name_remedy
 from ..checks.ids import short_id
 from ..conf import current
 from ..core.wording import visible
@@ -201,7 +201,7 @@ def _endpoint_lines(endpoints: Mapping[str, Sums]) -> Iterator[str]:
 
 def _open_points(found: Sequence[StatusReport]) -> Iterator[str]:
     """Name the points of the list for production that are not done."""
-    points = dict.fromkeys(HEALTH[short_id(fault)] for report in found for fault in report.faults)
+    points = dict.fromkeys(name_remedy(fault) for report in found for fault in report.faults)
     if points:
         yield "Not done yet (the lines above say how):"
         yield from (f"  {point}" for point in points)

@@ -14,6 +14,7 @@ from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -22,7 +23,7 @@ from django.db import connections
 
 from ..conf import current
 from ..core.contexts import contextmanager
-from ..core.wording import number_of, visible
+from ..core.wording import in_words, number_of, visible
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_threads import SweepThreads
@@ -200,7 +201,7 @@ def _preview(output: Output, options: Options) -> None:
             open_call = record.progress.open_call if record.progress else None
             expired = -(record.lease_left or 0.0)
             facts = [f"the call {open_call.name!r} has no answer"] if open_call else []
-            facts.append(f"lease expired {expired:.0f} s ago")
+            facts.append(f"lease expired {in_words(timedelta(seconds=expired))} ago")
             if record.sweeps:
                 facts.append(f"swept {number_of(record.sweeps, 'time')}")
             document = {

@@ -21,6 +21,7 @@ from ..core.progress import Step
 from ..core.states import RecordedResponse
 from ..core.values.codec import Encoded, as_stored, decode, encode
 from ..core.values.documents import NotStorable
+from ..core.wording import spell_duration
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""
@@ -139,7 +140,7 @@ class MayNotSendAgain(NeedsReview, RuntimeError):
 def refuse_resend(call: Step, options: CallOptions) -> MayNotSendAgain:
     refusal = MayNotSendAgain(
         f"{name_step(call)} may not be sent again: the other system takes no keys, or may have forgotten this "
-        f"one (downstream_retention={options.retention})"
+        f"one (downstream_retention={spell_duration(options.retention)})"
     )
     refusal.names_step = True
     return refusal

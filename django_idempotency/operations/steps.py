@@ -26,6 +26,7 @@ from ..core.operations import CallOptions, Definition, UnknownCode
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import RecordedResponse
 from ..core.values.codec import as_stored
+from ..core.wording import spell_duration
 from ..tracing import trace_step
 from .answers import (
     Answer,
@@ -320,7 +321,7 @@ class Op:
             if call.kind is StepKind.CALL and not call.declined and overdue(options, call, now=now):
                 refusal = UndecidableCall(
                     f"{name_step(call)} is too old to be reversed: the other system may have forgotten it "
-                    f"(downstream_retention={options.retention})"
+                    f"(downstream_retention={spell_duration(options.retention)})"
                 )
                 raise self._insist_on(refusal)
 

@@ -6,13 +6,14 @@ import time
 from collections.abc import Callable
 from math import inf
 
+from ..core.wording import spell_duration
 from ..notices import log_once
 
 _MARGIN = 1.0
 """Seconds to take a claim, and again to record the answer of its call."""
 
 _TOO_SHORT = (
-    "The task sweep has a time limit of %g s, but a call may take %g s. So each task makes only one such call, which "
+    "The task sweep has a time limit of %s, but a call may take %s. So each task makes only one such call, which "
     "may be cut off. Raise time_limit and soft_time_limit for django_idempotency.tasks.sweep in task_annotations."
 )
 
@@ -32,7 +33,7 @@ class TimeLimit:
             return False
         needed = timeout + 2 * _MARGIN
         if needed >= self._seconds:
-            log_once(_TOO_SHORT, self._seconds, timeout)
+            log_once(_TOO_SHORT, spell_duration(self._seconds), spell_duration(timeout))
         return not self.has_worked or self.has_left(needed)
 
     def begin_call(self, timeout: float) -> bool:

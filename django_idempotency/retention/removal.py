@@ -15,6 +15,7 @@ from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
+from ..core.wording import in_words
 from ..storage.transaction_state import transaction_on
 from .intervals import Interval
 from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
@@ -30,7 +31,7 @@ SELECT set_config(name, %s, false) FROM pg_settings WHERE name IN ('lock_timeout
 """
 
 _OLDEST_TRANSACTION = """
-SELECT a.pid, extract(epoch FROM clock_timestamp() - a.xact_start)
+SELECT a.pid, clock_timestamp() - a.xact_start
 FROM pg_locks AS l JOIN pg_stat_activity AS a ON a.pid = l.pid
 WHERE l.locktype = 'relation' AND l.relation IN (%s::regclass, to_regclass(%s)) AND l.granted
     AND a.pid <> pg_backend_pid() AND a.xact_start IS NOT NULL
@@ -99,7 +100,10 @@ def find_obstacle(connection: BaseDatabaseWrapper, name: str) -> str | None:
     with connection.cursor() as cursor:
         cursor.execute(_OLDEST_TRANSACTION, (TABLE, name))
         oldest = cursor.fetchone()
-    return oldest and "the transaction of backend {}, open for {:.0f} s, has used the table".format(*oldest)
+    if oldest is None:
+        return None
+    backend, age = oldest
+    return f"the transaction of backend {backend}, open for {in_words(age)}, has used the table"
 
 
 def mark(connection: BaseDatabaseWrapper, name: str) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import Enum
 
-from ..core.wording import in_words
+from ..core.wording import in_words, spell_duration
 from .intervals import Interval
 
 MARGIN = timedelta(hours=1)
@@ -122,5 +122,5 @@ def _judge_by_age(partition: Partition, age: timedelta) -> tuple[PartitionAction
     if partition.attachment is Attachment.PENDING:
         return PartitionAction.FINALIZE, "it was being detached before its time, so pruning attaches it again"
     if age >= timedelta(0):
-        return PartitionAction.KEEP, f"it expired {in_words(age)} ago, less than the margin of {in_words(MARGIN)}"
+        return PartitionAction.KEEP, f"it expired {in_words(age)} ago, less than the margin of {spell_duration(MARGIN)}"
     return PartitionAction.KEEP, "records in it may not have expired"

@@ -18,6 +18,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.causes import Cause
 from ..core.errors import LoggableError, OutcomeUnknown
+from ..core.wording import spell_duration
 from ..internals.django.db import within_test_case
 from .connecting import drop_if_read_only, own_connection
 from .errors import error_class
@@ -90,7 +91,7 @@ def _find_doubt(connection: BaseDatabaseWrapper, primary: str) -> str | None:
                 driver.cancel_safe(timeout=LONGEST_WAIT)  # The server process would keep waiting after a disconnect.
                 if _read_results(driver.pgconn) is None:
                     connection.close()
-                return f"no answer within {LONGEST_WAIT:g} s"
+                return f"no answer within {spell_duration(LONGEST_WAIT)}"
     except BaseException:
         connection.close()
         raise

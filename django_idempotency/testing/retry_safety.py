@@ -12,12 +12,10 @@ from itertools import zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NoReturn
-from unittest.mock import patch
 from uuid import UUID, uuid4
 
 from django.core import mail
 from django.db.models import F
-from django.utils.log import AdminEmailHandler
 from rest_framework.test import APIClient
 
 from .. import failpoints
@@ -27,6 +25,7 @@ from ..core.policy import UNSAFE_METHODS
 from ..http.responses import REPLAYED
 from ..signals import counted
 from ..storage.ages import claims_in_flight
+from .logs import hiding_provoked_failures
 from .lost_answers import LostAnswers
 from .lost_commits import losing_commits
 from .operations import usable_databases
@@ -125,8 +124,7 @@ class RetrySafety:
         trial = _Trial(request, client_of(user), effects, outside, kill)
         if other_headers:
             other_headers = {**key, **other_headers}
-        # Django would mail ADMINS about each failure that the trial causes, which would count as a mail of the view.
-        with patch.object(AdminEmailHandler, "handle"):
+        with hiding_provoked_failures():
             if sent is not None:
                 trial.try_from_scratch(sent)
             trial.try_attempts(at_once)
@@ -377,6 +375,10 @@ class _Trial:
         advice = _SEPARATE if any(REPLAYED in each for each in responses) else _PROTECT
         if effects > 1:
             self._fail(f"One request has {effects} effects.", advice)
+        if 400 <= last.status_code < 500 and REPLAYED in last:
+            # A recorded refusal, such as a decline, is no fault. But it does not show what a success would do.
+            advice = _SUCCEED + _CLEAN_UP if self.kill else _SUCCEED
+            self._fail(f"It refuses the request, and replays that: {_explain(last)}", advice, "could not be checked")
         if last.status_code >= 400:
             if effects:
                 advice = _PROTECT
@@ -405,9 +407,9 @@ class _Trial:
             count += self.outside()
         return count
 
-    def _fail(self, fault: str, advice: str) -> NoReturn:
+    def _fail(self, fault: str, advice: str, verdict: str = "is not safe to retry") -> NoReturn:
         __tracebackhide__ = True
-        message = f"{self.report.endpoint} is not safe to retry. {fault}\n{self.report}\n{advice}"
+        message = f"{self.report.endpoint} {verdict}. {fault}\n{self.report}\n{advice}"
         raise AssertionError(message) from self.calls.error
 
 
@@ -440,6 +442,7 @@ _CORRECT = (
     "Send a request that the endpoint accepts. If the status is 500, read the log. A view that catches a database "
     "error needs an atomic() block around the statement."
 )
+_SUCCEED = "Send a request that succeeds."
 _CLEAN_UP = (
     " If the check succeeds without kill=True, a killed worker leaves something behind: it runs no except and no "
     "finally. So a lock needs a time limit."

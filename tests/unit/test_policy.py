@@ -73,16 +73,16 @@ def test_a_sound_value_is_kept_in_one_form(field, given, kept):
         ("scope", "tenant", "must be a callable"),
         ("fingerprint", ("amount",), "must be a FingerprintRules"),
         ("lease", 30, "must be a timedelta"),
-        ("lease", timedelta(milliseconds=999), "lease must be at least 1 s"),
+        ("lease", timedelta(milliseconds=999), "lease must be at least 1 second"),
         ("max_wait", 1.5, "must be a timedelta"),
-        ("max_wait", timedelta(0), "max_wait must be at least 0.001 s"),
-        ("max_wait", timedelta(microseconds=999), "at least 0.001 s"),
-        ("max_wait", timedelta(seconds=-1), "at least 0.001 s"),
+        ("max_wait", timedelta(0), "max_wait must be at least 0.001 seconds"),
+        ("max_wait", timedelta(microseconds=999), "at least 0.001 seconds"),
+        ("max_wait", timedelta(seconds=-1), "at least 0.001 seconds"),
         ("retention", 86400, "must be a timedelta"),
-        ("retention", timedelta(0), "retention must be at least 1 s"),
-        ("retention", timedelta(days=36_500, seconds=1), "retention must be at most 36500 days"),
-        ("lease", timedelta.max, "lease must be at most 36500 days"),
-        ("max_wait", timedelta.max, "max_wait must be at most 36500 days"),
+        ("retention", timedelta(0), "retention must be at least 1 second"),
+        ("retention", timedelta(days=36_500, seconds=1), "retention must be at most 36,500 days"),
+        ("lease", timedelta.max, "lease must be at most 36,500 days"),
+        ("max_wait", timedelta.max, "max_wait must be at most 36,500 days"),
         ("outcomes", {402}, "must be a OutcomeRules"),
         ("max_response_bytes", -1, "0 or more"),
         ("max_response_bytes", True, "0 or more"),
@@ -147,7 +147,7 @@ def test_a_view_cannot_drop_the_headers_that_the_settings_compare():
 
 def test_a_retention_beyond_the_longest_is_refused_and_says_what_to_do():
     policy = IdempotencyPolicy(retention=timedelta(days=8))
-    with pytest.raises(PolicyError, match=r"MAX_RETENTION=7 days.*Raise IDEMPOTENCY"):
+    with pytest.raises(PolicyError, match=r"MAX_RETENTION \(7 days\).*Raise IDEMPOTENCY"):
         policy.resolved(DEFAULTS, max_retention=timedelta(days=7))
     assert policy.resolved(DEFAULTS, max_retention=timedelta(days=8)).retention == timedelta(days=8)
 

@@ -260,7 +260,7 @@ class TestDatabases:
     def test_a_wait_that_ends_as_if_the_store_were_down(self, cursor, of_views, settings):
         cursor.execute("SET LOCAL statement_timeout = '1500ms'")
         (message,) = of_database()
-        assert (ids([message]), "after 1.5 s" in message.msg) == ({"W039"}, True)
+        assert (ids([message]), "after 1.5 seconds" in message.msg) == ({"W039"}, True)
         settings.IDEMPOTENCY = {"MAX_WAIT": timedelta(seconds=1.4)}
         assert of_database() == []
         of_views(idempotent_view(scope=by_header, max_wait=timedelta(seconds=1.6))(plain_view))
@@ -300,7 +300,7 @@ def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_ref
     assert said(first_said - second - (longest - retention)) == []
     assert ids(said(first_said - (longest - retention))) == {"W037"}, "a function may have the longest retention"
     assert ids(said(first_said)) == {"W037"}
-    assert "Claims are refused with 503 in 2.0 days, if nobody makes more." in text(said(first_said))
+    assert "Claims are refused with 503 in 47 hours, if nobody makes more." in text(said(first_said))
     assert (ids(said(last)), takes_claims(last)) == ({"W037"}, True)
     assert (ids(said(last + second)), takes_claims(last + second)) == ({"E036"}, False)
     (of_whoever_may_make_them,) = said(last + second, may_create=True)

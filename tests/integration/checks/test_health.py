@@ -235,6 +235,13 @@ def test_a_claim_that_nobody_takes_up(swept, minutes, said):
     assert not said or "1 claim on 'default' should have been swept, the first one 16 minutes ago" in found["W050"]
 
 
+def test_status_does_not_ask_to_schedule_a_sweeper_that_runs_but_is_slow(swept):
+    wait(IdempotencyKey.objects.get(pk=Keys("default").lapsed(new_claim()).id), hours=1)
+    printed, _failure = status()
+    assert "A sweeper runs" in printed
+    assert "Sweep every minute" not in printed
+
+
 def test_what_is_to_be_tried_again_later_waits_for_nobody(swept):
     claim = IdempotencyKey.objects.get(pk=Keys("default").lapsed(new_claim()).id)
     wait(claim, hours=5)

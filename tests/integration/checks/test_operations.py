@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 from django_idempotency.checks import check_operations
+from django_idempotency.core.operations import registry
 from django_idempotency.operations import operation
 from tests.support.tables import each
 
@@ -48,6 +50,26 @@ def test_a_call_that_no_sweeper_reaches_in_time(faults, remembered, said):
 @each(("kept", "said"), [(timedelta(days=1), set()), (timedelta(hours=23), {"W044"})])
 def test_a_key_that_another_system_remembers_for_longer(faults, kept, said):
     assert faults(downstream_takes_keys=True, retention=kept) == said
+
+
+@pytest.mark.wide
+def test_the_hint_of_w044_names_all_that_a_retention_of_45_days_needs(no_operations, settings):
+    long = timedelta(days=45)
+    declare = partial(operation, "tests.checked", downstream_takes_keys=True, downstream_retention=long)
+    declare()(lambda op: op.finish(dict))
+    (warning,) = check_operations()
+    assert "45 days" in warning.msg
+    assert "MAX_RETENTION" in warning.hint
+
+    del registry["tests.checked"]
+    declare(retention=long)(lambda op: op.finish(dict))
+    settings.IDEMPOTENCY = {"MAX_RETENTION": long}
+    assert check_operations() == []
+
+
+@pytest.mark.wide
+def test_an_operation_that_exceeds_max_retention_is_reported_without_a_traceback(faults):
+    assert faults(retention=timedelta(days=45)) == {"E021"}
 
 
 # Half of it, against stale_after of 20 s and a minute until the next sweep.

@@ -227,7 +227,7 @@ class TestHowMuch:
         before = list(IdempotencyKey.objects.order_by("pk").values())
         out, failure = sweep("--dry-run")
         assert failure is None
-        ago = r"lease expired 36\d\d s ago"
+        ago = r"lease expired 6\d minutes ago"
         assert re.search(f"default: {asked.pk} tests.takes_keys: the call 'send' has no answer, {ago}", out)
         assert re.search(f"default: {idle.id}: {ago}", out)
         assert out.splitlines()[-1] == "default: 2 would be taken over"

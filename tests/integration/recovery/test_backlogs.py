@@ -462,7 +462,7 @@ class TestCeleryMessages:
         stuck(workshop, 2)
         assert self.deliver(timelimit=(8, 5)) == {"finished": 1}
         assert self.deliver(self.messages.pop(), timelimit=(8, 5)) == {"finished": 1}
-        assert caplog.text.count("has a time limit of 5 s, but a call may take 10 s") == 1
+        assert caplog.text.count("has a time limit of 5 seconds, but a call may take 10 seconds") == 1
 
     def test_an_eager_sweep_sends_nothing(self, workshop):
         stuck(workshop, 4)

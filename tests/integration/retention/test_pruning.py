@@ -117,7 +117,7 @@ def test_the_margin_is_waited_for(lab, monkeypatch):
     (name,) = make_past(lab, 0)
     monkeypatch.setattr(removal, "trusted_now", lambda connection: today() + timedelta(minutes=59))
     assert fates(lab) == {name: PruneOutcome.KEPT}
-    assert "less than the margin of 60 minutes" in reason(lab, name)
+    assert "less than the margin of 1 hour" in reason(lab, name)
     monkeypatch.setattr(removal, "trusted_now", lambda connection: today() + timedelta(minutes=60))
     assert fates(lab) == {name: PruneOutcome.DROPPED}
 

@@ -588,7 +588,7 @@ class TestDelivery:
         for _ in range(5):  # more often than Celery retries by itself
             with pytest.raises(Retry):
                 worker.work()
-        with pytest.raises(MaxRetriesExceededError, match=r"tests.stuck gave up after 0:00:04.*InProgress"):
+        with pytest.raises(MaxRetriesExceededError, match=r"tests.stuck gave up after 4 seconds.*InProgress"):
             worker.work()
 
     def test_hours_in_which_nothing_was_tried_do_not_count(self, worker, monkeypatch):

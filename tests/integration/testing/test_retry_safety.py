@@ -343,6 +343,35 @@ def test_a_request_that_is_refused(fault_of):
     assert "No retry succeeds: 400 " in fault_of(idempotent_view(pay), None)
 
 
+def decline(request):
+    pay(request)
+    return JsonResponse({"detail": "Declined"}, status=402)
+
+
+def test_a_check_of_a_recorded_decline_asks_for_a_request_that_succeeds(check):
+    with pytest.raises(AssertionError, match=r"could not be checked.* 402 ") as raised:
+        check(idempotent_view(decline))
+    assert "a request that succeeds" in str(raised.value)
+    assert "Protect the view" not in str(raised.value)
+
+
+def test_a_check_of_a_view_that_passes_logs_nothing(check, caplog):
+    check(idempotent_view(pay))
+    assert caplog.text == ""
+
+
+def test_a_check_of_an_operation_that_passes_logs_nothing(check, outside, caplog):
+    sealed = IdempotencyKey.objects.filter(state="sealed", scope__contains="pay_in_steps")
+    with pytest.warns(NotTriedWarning):
+        check(idempotent_view(mode=IdempotencyMode.PHASED)(pay_in_steps), effects=sealed.count)
+    assert caplog.text == ""
+
+
+def test_an_error_of_the_view_is_logged_during_a_check(fault_of, caplog):
+    fault_of(idempotent_view(lambda request: 1 / 0))
+    assert "ZeroDivisionError" in caplog.text
+
+
 @pytest.mark.full
 def test_effects_that_count_something_else(fault_of):
     fault = fault_of(idempotent_view(pay), effects=Charge.objects.count)
