@@ -40,8 +40,8 @@ class OutcomeRules:
     refusals that a retry may overcome release the key, such as 400, 403, every 5xx and a 4xx with ``Retry-After``.
     All other responses are recorded.
 
-    If an exception has a status of its own, that status counts, and not the one that the project's exception handler
-    returns. So a validation error remains one if it is sent as 422.
+    An exception is judged by its own ``status_code``. For example, the REST framework's ``ValidationError`` has 400,
+    so it releases the key even if your exception handler sends it as 422.
 
     :param decide: ``callable(status, exception)`` that returns a :class:`Decision`, or None to try the next rule.
     :param by_exception: a decision for each exception class. The most specific class wins.

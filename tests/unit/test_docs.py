@@ -61,7 +61,7 @@ def test_what_the_pages_take_from_the_code_is_up_to_date() -> None:
 
 def test_the_readme_names_exactly_the_statuses_that_are_not_recorded() -> None:
     readme = (REPOSITORY / "README.md").read_text(encoding="utf-8")
-    sentence = readme.partition("The exceptions are")[2].partition(".")[0]
+    sentence = readme.partition("exceptions are")[2].partition(".")[0]
     assert {int(status) for status in re.findall(r"\d{3}", sentence)} == RELEASED_STATUSES
 
 

@@ -1,12 +1,15 @@
-"""The settings and the viewset of the README, as they are printed there."""
+"""The settings and the viewset of the README and of the manual's first page, as they are printed there."""
 
 import pytest
 from django.contrib.auth.models import Group, User
 from rest_framework import serializers
+from rest_framework.response import Response
 from rest_framework.test import APIRequestFactory, force_authenticate
+from rest_framework.views import exception_handler
 
 from django_idempotency import tasks
-from tests.support.recipes import run_recipe
+from tests.support.recipes import find_recipe, run_recipe
+from tests.support.walkthrough import REPOSITORY, Walkthrough
 
 README = "../../README.md"
 
@@ -20,7 +23,7 @@ class GroupSerializer(serializers.ModelSerializer):
 def test_the_settings_of_the_readme_install_the_app_and_schedule_its_three_jobs():
     settings = run_recipe(README, "# settings.py", INSTALLED_APPS=[])
     scheduled = {entry["task"] for entry in settings.CELERY_BEAT_SCHEDULE.values()}
-    assert settings.INSTALLED_APPS == ["django_idempotency"]
+    assert settings.INSTALLED_APPS == ["rest_framework", "django_idempotency"]
     assert scheduled == {tasks.sweep.name, tasks.prune.name, tasks.make_partitions.name}
 
 
@@ -38,3 +41,114 @@ def test_the_viewset_of_the_readme_acts_once_for_a_key_and_serves_clients_withou
     key = {"Idempotency-Key": "one"}
     assert [post("tea", key), post("tea", key), post("coffee", key), post("milk", {})] == [201, 201, 422, 201]
     assert sorted(Group.objects.values_list("name", flat=True)) == ["milk", "tea"]
+
+
+def send_errors_as_422(exception, context):
+    response = exception_handler(exception, context)
+    response.status_code = 422
+    return response
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(("refusal", "statuses"), [("raised", [422, 201]), (422, [422, 422]), (402, [402, 402])])
+def test_as_the_readme_says_a_returned_refusal_is_final_and_a_raised_validation_error_is_not(refusal, statuses):
+    assert "A raised `ValidationError` is not recorded" in (REPOSITORY / "README.md").read_text(encoding="utf-8")
+    recipe = run_recipe(README, "# views.py", Charge=Group, ChargeSerializer=GroupSerializer)
+    user = User.objects.create(username="ann")
+
+    class Charges(recipe.ChargeViewSet):
+        funds = 0
+
+        def get_exception_handler(self):
+            return send_errors_as_422
+
+        def create(self, request):
+            if self.funds:
+                return super().create(request)
+            if refusal == "raised":
+                raise serializers.ValidationError("Not enough funds.")
+            return Response(status=refusal)
+
+    def post():
+        request = APIRequestFactory().post("/", {"name": "tea"}, format="json", headers={"Idempotency-Key": "one"})
+        force_authenticate(request, user)
+        return Charges.as_view({"post": "create"})(request).status_code
+
+    first = post()
+    Charges.funds = 100
+    assert [first, post()] == statuses
+
+
+NEW_PROJECT = """
+```sh
+django-admin startproject shop .
+touch shop/views.py
+```
+
+```python
+# shop/settings.py, at the end
+{settings}```
+
+```python
+# shop/views.py
+from django.contrib.auth.models import Group as Charge
+from rest_framework import serializers
+
+
+class ChargeSerializer(serializers.ModelSerializer):
+    class Meta:
+        model = Charge
+        fields = ["id", "name"]
+
+
+{views}```
+
+```python
+# shop/urls.py
+from django.urls import path
+
+from .views import ChargeViewSet
+
+urlpatterns = [path("charges/", ChargeViewSet.as_view({{"get": "list", "post": "create"}}))]
+```
+
+```sh
+python manage.py migrate
+DJANGO_SUPERUSER_PASSWORD=secret python manage.py createsuperuser --noinput --username ann --email ann@example.com
+```
+
+```sh
+python manage.py runserver
+```
+
+```sh
+curl -i -u ann:secret http://127.0.0.1:8000/charges/ -H 'Accept: text/html'
+```
+
+```text
+HTTP/1.1 200 OK
+```
+
+```sh
+for attempt in 1 2; do
+    curl -i -u ann:secret http://127.0.0.1:8000/charges/ -H 'Content-Type: application/json' \\
+        -H 'Idempotency-Key: one' -d '{{"name": "tea"}}'
+done
+```
+
+```text
+HTTP/1.1 201 Created
+Idempotent-Replayed: true
+```
+"""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("page", [README, "../index.md"])
+def test_the_first_example_pasted_into_a_new_project_serves_a_browser_and_replays(page, tmp_path, installed_wheel):
+    steps = NEW_PROJECT.format(settings=find_recipe(page, "# settings.py"), views=find_recipe(page, "# views.py"))
+    reader = Walkthrough(tmp_path, installed_wheel, own_curl=True)
+    try:
+        reader.follow(steps)
+    finally:
+        reader.close()

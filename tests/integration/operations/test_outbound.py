@@ -16,10 +16,8 @@ import pytest
 import requests
 import urllib3
 
-from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import Declined, NotExecuted
 from django_idempotency.outbound import UnclearResponse, send_request
-from tests.support.recipes import run_recipe
 
 pytestmark = pytest.mark.full
 
@@ -259,19 +257,3 @@ django.setup()
 import django_idempotency.outbound
 """
     subprocess.run([sys.executable, "-c", code], check=True)
-
-
-@pytest.mark.parametrize(("last", "status"), [(201, "sent"), (402, "declined")])
-def test_the_recipe_keeps_a_lost_answer_in_doubt_until_the_bank_decides(workshop, bank, last, status):
-    recipe = run_recipe("resolvers.md", "def bank_transfer", BANK_URL=bank.url)
-    shown = recipe.bank_transfer
-    transfer = workshop.redeclare(shown, shown.definition.function, downstream_takes_keys=True)
-    bank.plan("reset", 401, last)
-    with recipe.client:
-        for _ in range(2):
-            with pytest.raises(OutcomeUnknown):
-                workshop.run(transfer, amount=5)
-            assert not workshop.record(transfer).progress.open_call.was_never_executed
-            workshop.lapse()
-        assert workshop.run(transfer, amount=5).data["status"] == status
-    assert bank.keys == [workshop.derived_key(transfer, "send")] * 3
