@@ -18,7 +18,7 @@ from django.utils.http import urlencode
 
 from ..conf import current
 from ..models import IdempotencyKey
-from ..recovery.display import ON_SCREEN, find_state
+from ..recovery.display import ON_SCREEN, describe_gap, find_state, shorten_key
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.errors import is_connection_failure, sqlstate
 from ..storage.schema import is_missing
@@ -52,6 +52,9 @@ class KeyPages(_ModelAdmin):
 
     def address_of(self, key: Any, page: str = "change") -> str:
         return self.address(key._state.db, page, key.pk)
+
+    def link_repeat(self, key: Any, other: Any) -> tuple[str, str, str, int | None]:
+        return self.address_of(other), shorten_key(other), describe_gap(key, other), other.response_status
 
     def render(self, request: HttpRequest, template: str, context: dict[str, Any]) -> TemplateResponse:
         request.current_app = self.admin_site.name

@@ -19,8 +19,9 @@ from ..core.scope import endpoint_name
 from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from ..models import OutcomeCount
-from ..recovery import finding
-from ..recovery.display import describe_caller, describe_request, format_duration
+from ..monitoring.accounting import looks_derived
+from ..recovery import display, finding
+from ..recovery.repeats import match_repeats
 from ..storage.connecting import closed_again
 from ..storage.transaction_state import time_limit
 from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
@@ -60,19 +61,30 @@ class FindingPages(KeyPages):
         answer, found, decisions = _search(request, customer, key, sees_users=_may_view_users(request))
         if found and not answer:
             return HttpResponseRedirect(self.address_of(found[0]))
+        if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
+            answer = f"{answer} {display.DERIVED_KEY}"
+        repeats = match_repeats(found)
         context = {
             "title": _("Find a request"),
             "customer": customer,
             "key": key,
             "answer": answer,
             "events": decisions,
-            "found": [self._describe_found(record) for record in found],
+            "found": [self._describe_found(record, repeats.get(record.pk, [])) for record in found],
         }
         return self.render(request, "find.html", context)
 
-    def _describe_found(self, key: Any) -> tuple[str, ...]:
-        age = format_duration(key.age)
-        return self.address_of(key), mark_state(key), age, describe_request(key), describe_caller(key)
+    def _describe_found(self, key: Any, repeats: list[Any]) -> dict[str, Any]:
+        return {
+            "url": self.address_of(key),
+            "request": display.describe_request(key),
+            "caller": display.describe_caller(key),
+            "state": mark_state(key),
+            "status": key.response_status,
+            "age": display.format_duration(key.age),
+            "key": display.shorten_key(key),
+            "repeats": [self.link_repeat(key, other) for other in repeats],
+        }
 
 
 def _read_parameter(request: HttpRequest, name: str) -> str:

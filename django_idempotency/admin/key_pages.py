@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from datetime import timedelta
 from typing import Any
 from uuid import UUID
@@ -22,10 +23,12 @@ from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
 from ..recovery import display
 from ..recovery.finding import find_by_ids
+from ..recovery.repeats import find_repeats, may_have_run
 from ..storage.contents import read_response
 from .base import database_of
 from .contents import response_of
 from .decision_pages import DecisionPages
+from .finding_pages import PATIENCE
 from .references import find_references
 from .story import describe_told, summarize, tell_decisions, tell_story
 
@@ -55,10 +58,15 @@ class SingleKeyPages(DecisionPages):
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
+        repeats, is_cut_short = find_repeats(key, deadline=time.monotonic() + PATIENCE)
+        may_be_double = may_have_run(key) and any(map(may_have_run, repeats))
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
-            "verdict": summarize(key),
+            "verdict": summarize(key, repeats),
+            "repeats": [self.link_repeat(key, other) for other in repeats],
+            "repeats_advice": display.NEW_KEY if may_be_double else "",
+            "repeats_cut_short": is_cut_short,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "told": describe_told(key),
             "events": tell_story(key),

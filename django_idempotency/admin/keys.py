@@ -1,8 +1,8 @@
-"""The admin of the keys. It is read-only except for the decisions, and a million sealed records slow no page down.
+"""The admin of the keys. It is read-only except for the decisions, and a million sealed records slow no list down.
 
 Claims in flight have a partition of their own. Their list reads it three times: for the filters, the count and the
 rows. Sealed records are many more, so the list shows only the first, in the order of the primary key, and the search
-finds any of them by its id. No page counts all of those, or filters or sorts them by a column without an index.
+finds any of them by its id. Only searches read all of those, within a time limit: for a customer, and for repeats.
 """
 
 from __future__ import annotations
@@ -179,7 +179,8 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
     def get_list_display(self, request: HttpRequest) -> Any:
         columns = super().get_list_display(request)
         if lists_sealed(request):
-            return [name for name in columns if name not in _COLUMNS_OF_UNFINISHED]
+            kept = [name for name in columns if name not in _COLUMNS_OF_UNFINISHED]
+            return [*kept, "response_status", "key_start"]
         return columns
 
     def get_paginator(self, request: HttpRequest, queryset: Any, per_page: int, *args: Any, **kwargs: Any) -> Any:
@@ -208,6 +209,10 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
     @admin.display(description=pgettext_lazy("idempotency", "customer"))
     def caller(self, key: IdempotencyKey) -> str:
         return display.describe_caller(key)
+
+    @admin.display(description=pgettext_lazy("idempotency", "key"))
+    def key_start(self, key: IdempotencyKey) -> str:
+        return display.shorten_key(key)
 
     @admin.display(description=pgettext_lazy("idempotency", "system"))
     def system_now(self, key: Any) -> str | None:

@@ -28,6 +28,8 @@ from .base import is_same_caller
 from .contents import response_of, steps_of
 
 _AN_ID = re.compile(r"[\w.:-]{1,64}")
+_CREDENTIAL = re.compile(r"/[\w.]+:[0-9a-f]{32}$")
+"""What ``by_credential`` adds to the user."""
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,8 @@ def find_references(key: Any, site: AdminSite, request: HttpRequest) -> list[Ref
 
 
 def _find_caller(key: Any, site: AdminSite, request: HttpRequest) -> Reference | None:
-    kind, _colon, pk = unquote(key.scope.partition(" ")[0]).partition(":")
+    principal = unquote(key.scope.partition(" ")[0])
+    kind, _colon, pk = _CREDENTIAL.sub("", principal).partition(":")
     with suppress(LookupError, ValueError):
         return _open_row(site, request, apps.get_model(kind), pk, partial(is_same_caller, request, key._state.db))
     return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone as timezones
 from http.client import responses
@@ -17,6 +17,7 @@ from ..core.headers import RAISED
 from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.states import RecordedResponse
 from ..recovery.display import find_state, format_time
+from ..recovery.repeats import may_have_run
 from .base import sees_all_databases
 from .contents import response_of
 
@@ -79,6 +80,11 @@ _FAILED = Summary(
     gettext_lazy("Something went wrong. Please don't pay again before we have looked into it."),
     gettext_lazy("Look at the payments before they pay again."),
 )
+_REPEATED = Summary(
+    "open",
+    gettext_lazy("Sent again under another key"),
+    gettext_lazy("We received it more than once, and are checking what you have paid. Please don't pay again."),
+)
 _IN_FLIGHT = {
     "in flight": Summary(
         "open", gettext_lazy("Running now"), gettext_lazy("It is running right now. Please wait a minute.")
@@ -99,7 +105,15 @@ _IN_FLIGHT = {
 }
 
 
-def summarize(key: Any) -> Summary:
+def summarize(key: Any, repeats: Sequence[Any] = ()) -> Summary:
+    """:param repeats: the records of the same request under other keys."""
+    summary = _summarize_alone(key)
+    if summary.tone == "good" and any(map(may_have_run, repeats)):
+        return _REPEATED  # "Done once" and "Declined" are true of this key, but not of the payment.
+    return summary
+
+
+def _summarize_alone(key: Any) -> Summary:
     state = find_state(key)
     if state in _IN_FLIGHT:
         return _IN_FLIGHT[state]

@@ -1,7 +1,7 @@
 """Show the records of a key, of a customer, or of an id from the log or the admin.
 
-An id, or a key with --scope, is a single look-up. Otherwise the command reads all sealed records, which have no other
-index. It ends with status 3 if there is no such record, and with 1 if the time ran out.
+It also names the other keys of the same request. For that it reads all sealed records, which have no index but their
+id. It ends with status 3 if there is no such record, and with 1 if the time ran out before it had found the records.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ from ..core.states import State
 from ..core.wording import visible
 from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
+from ..monitoring.accounting import looks_derived
 from ..recovery import display, finding
+from ..recovery.repeats import find_repeats, match_repeats, may_have_run
 from ..storage.ages import claims_by_id
 from ..storage.causes import cause_of_claim
 from ..storage.contents import read_response
@@ -78,11 +80,11 @@ def run(output: Output, options: Options) -> None:
 
     def find(report: ShowReport) -> None:
         alias = report.database
-        search = finding.Search(
-            alias, keys, callers, options["scope"], deadline=time.monotonic() + options["time_limit"]
-        )
+        deadline = time.monotonic() + options["time_limit"]
+        search = finding.Search(alias, keys, callers, options["scope"], deadline=deadline)
         report.records = search.find(partial(output.track, alias))
         _add_causes(alias, report.records)
+        _add_repeats(report.records, search, deadline)
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if options["body"]:
@@ -98,7 +100,8 @@ def run(output: Output, options: Options) -> None:
     output.print_reports(found, _describe_all(found))
     reports.raise_errors(found)
     if not any(report.records for report in found):
-        raise CommandError("There is no such record.", returncode=reports.NEEDS_ATTENTION)
+        hint = f" {display.DERIVED_KEY}" if any(map(looks_derived, keys)) else ""
+        raise CommandError(f"There is no such record.{hint}", returncode=reports.NEEDS_ATTENTION)
 
 
 def _add_causes(alias: str, records: list[Any]) -> None:
@@ -106,6 +109,17 @@ def _add_causes(alias: str, records: list[Any]) -> None:
     causes = dict(claims_by_id(alias, unfinished).values_list("pk", cause_of_claim()))
     for record in records:
         record.cause = causes.get(record.pk)
+
+
+def _add_repeats(records: list[Any], search: finding.Search, deadline: float) -> None:
+    if search.keys:
+        for record in records:
+            record.repeats, record.repeats_cut_short = find_repeats(record, deadline)
+        return
+    repeats = match_repeats(records)  # The search has read all records of these scopes already.
+    for record in records:
+        record.repeats = repeats.get(record.pk, [])
+        record.repeats_cut_short = search.is_cut_short
 
 
 def _find_callers(customer: str) -> list[str]:
@@ -138,6 +152,8 @@ def _facts(record: Any) -> dict[str, Any]:
         "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
         "response_status": record.response_status,
         "response_size": record.response_size,
+        "same_request": [str(other.pk) for other in record.repeats],
+        "same_request_cut_short": record.repeats_cut_short,
     }
 
 
@@ -176,6 +192,13 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
     for name in ("scope", "key", "mode", "attempts"):
         yield name, getattr(record, name)
     yield "age", display.format_duration(record.age)
+    for other in record.repeats:
+        answer = other.response_status or "no response yet"
+        yield "same request", f"under the key {other.key}, {display.describe_gap(record, other)}: {answer}"
+    if may_have_run(record) and any(map(may_have_run, record.repeats)):
+        yield "note", display.NEW_KEY
+    if record.repeats_cut_short:
+        yield "note", "The search for the same request under other keys ran out of time. Raise --time-limit."
     if record.operation is not None:
         yield "operation", record.operation
     if record.state == State.SEALED.value:

@@ -48,6 +48,13 @@ CAUSE_LABELS: Mapping[Cause, Any] = {
     Cause.OTHER: gettext_lazy("other cause"),
 }
 
+NEW_KEY = gettext_lazy(
+    "The client made a new key for the same request. Unless the customer meant it twice, one of them may need a refund."
+)
+DERIVED_KEY = gettext_lazy(
+    "If another system has shown this key, it is found only until the request has its answer. Search by customer."
+)
+
 
 def describe_steps(key: IdempotencyKey) -> Iterator[str]:
     """Describe each step of an operation, without its result, which may be anybody's data.
@@ -146,6 +153,18 @@ def describe_request(key: IdempotencyKey) -> str:
 def _split_words(name: str) -> str:
     """Return ``card payment`` for ``CardPayment`` and ``card_payment``."""
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|_", " ", name).lower()
+
+
+def shorten_key(key: IdempotencyKey) -> str:
+    return Truncator(key.key).chars(14)
+
+
+def describe_gap(key: IdempotencyKey, other: IdempotencyKey) -> str:
+    """Return ``8 s later`` if the other request was received 8 seconds after this one."""
+    gap = other.claimed_at - key.claimed_at
+    if gap < timedelta(0):
+        return _("%s earlier") % format_duration(-gap)
+    return _("%s later") % format_duration(gap)
 
 
 def describe_next_sweep(key: Any) -> str:

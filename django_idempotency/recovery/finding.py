@@ -51,6 +51,7 @@ class Search:
     :param endpoints: where the callers may have sent the key. A record there saves reading all the others.
     :param deadline: when to give up, by ``time.monotonic()``.
     :param most: how many of the latest records are wanted.
+    :param like: a record whose fingerprint they must have.
     """
 
     alias: str
@@ -60,6 +61,7 @@ class Search:
     endpoints: Iterable[str] = ()
     deadline: float | None = None
     most: int | None = None
+    like: Any = None
     is_cut_short: bool = False
     """Whether the time ran out, so that a record may exist although it was not found."""
 
@@ -84,7 +86,8 @@ class Search:
         found = self.find_at_once()
         if self._is_complete(found):
             return found
-        for chunk in track(chunks.split(connections[self.alias])):
+        near = self.like.expires_at if self.like else None
+        for chunk in track(chunks.split(connections[self.alias], near)):
             sealed = self._read_in_time(self._with_key(chunk))
             if sealed is None:
                 self.is_cut_short = True
@@ -154,6 +157,8 @@ class Search:
             owned |= of_scope(f"{caller}/*")
         if self.scope is not None:
             owned &= Q(scope=self.scope)
+        if self.like:
+            owned &= Q(fingerprint=bytes(self.like.fingerprint))
         return list(_with_details(records.filter(owned)).order_by("-claimed_at")[: self.most])
 
     def _latest(self, records: list[Any]) -> list[Any]:

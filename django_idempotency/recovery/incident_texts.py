@@ -75,7 +75,7 @@ def _write_headline(awaited: str, groups: Sequence[UnfinishedGroup]) -> str:
 
 def describe_trend(trend: Trend | None) -> str:
     if trend is None:
-        return _("It is not known whether the backlog grows: no sweep has counted it in the last minutes.")
+        return ""
     if not trend.per_minute:
         return _("The backlog neither grows nor drains.")
     rate = _format_number(max(1, round(abs(trend.per_minute))))
@@ -96,7 +96,7 @@ def name_columns() -> list[str]:
         pgettext("idempotency", "due"),
         _("to decide"),
         pgettext("idempotency", "oldest"),
-        _("resending ends"),
+        _("last chance to resend"),
     ]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -36,13 +37,15 @@ FROM idempotency_partitions_v1('idempotency_key_sealed') WHERE lower_bound IS NO
 """
 
 
-def split(connection: BaseDatabaseWrapper) -> list[Keys]:
+def split(connection: BaseDatabaseWrapper, near: datetime | None = None) -> list[Keys]:
     """Split all sealed records into chunks.
 
     A record that is sealed afterwards may be in none of them.
+
+    :param near: begin with the partitions around this expiry, instead of the latest.
     """
     if store_for(connection.alias).partitioned:
-        return [chunk for partition, size in _partitions(connection) for chunk in _split(partition, size)]
+        return [chunk for partition, size in _partitions(connection, near) for chunk in _split(partition, size)]
     sealed, chunks, rest = _sealed(connection), [], Q()
     # By the only index, so that no statement reads the rows of other chunks.
     ids = IdempotencyKey.objects.using(connection.alias).order_by("id").values_list("id", flat=True)
@@ -90,11 +93,13 @@ def _sealed(connection: BaseDatabaseWrapper) -> Keys:
     return IdempotencyKey.objects.using(connection.alias).filter(state=State.SEALED.value)
 
 
-def _partitions(connection: BaseDatabaseWrapper) -> Iterator[tuple[Keys, int]]:
+def _partitions(connection: BaseDatabaseWrapper, near: datetime | None = None) -> Iterator[tuple[Keys, int]]:
     """Yield the records of each partition, by bounds with which the planner reads no other one, and its blocks."""
     with connection.cursor() as cursor:
         cursor.execute(_PARTITIONS)
         rows = cursor.fetchall()
+    if near is not None:
+        rows.sort(key=lambda row: abs(float(row[0] + row[1]) / 2 - near.timestamp()))
     for lower, upper, size in rows:
         yield _sealed(connection).filter(expires_at__gte=utc(lower), expires_at__lt=utc(upper)), size
 

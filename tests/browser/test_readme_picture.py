@@ -30,6 +30,7 @@ def test_the_readme_shows_the_dashboard_in_an_outage(outage, browser, tmp_path):
     browser.resize(1100, 900)
     browser.open(PAGE)
     assert "12 requests are waiting for bank" in browser.one("#content").text
+    assert not browser.all("#trend"), "no sweep has counted the backlog, so nothing is said of its trend"
     browser.ask("document.querySelector('#main.shifted #toggle-nav-sidebar')?.click()")
-    browser.picture(taken, height=680)
+    browser.picture(taken, height=650)
     assert size_of_png(published) == size_of_png(taken)

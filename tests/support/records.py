@@ -27,7 +27,7 @@ def claim(
         "state": "in_flight",
         "scope": f"auth.user:5 {endpoint}",
         "key": "the-clients-key",
-        "fingerprint": b"\x01\x02",
+        "fingerprint": uuid4().bytes,
         "fingerprint_scheme": 1,
         "mode": "leased",
         "owner_token": uuid4(),

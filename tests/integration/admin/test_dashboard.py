@@ -88,9 +88,17 @@ def test_where_nothing_is_wrong_it_says_so(viewer):
     count(RequestOutcome.SWEEP, 1, endpoint="default", ago=timedelta(0))
     page = viewer.get(PAGE)
     assert "Nothing needs you" in text(page)
-    assert "None was found." in text(viewer.get(page.context["search_url"]))
+    assert "search the keys by customer" in text(viewer.get(page.context["search_url"]))
     assert "This page has no requests for this time. It leaves out" in text(page)
     assert page.context["databases"] == [], "one is no choice"
+
+
+def test_beside_a_recent_sweep_nothing_is_said_of_a_trend_that_is_not_known(viewer):
+    held()
+    count(RequestOutcome.SWEEP, 1, endpoint="default", ago=timedelta(0))
+    page = viewer.get(PAGE)
+    assert page.context["headlines"]
+    assert b'id="trend"' not in page.content
 
 
 def test_what_an_operator_has_to_do_is_no_alarm_about_a_request(viewer):

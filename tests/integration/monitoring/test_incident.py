@@ -155,12 +155,17 @@ def test_a_sweep_records_how_many_keys_wait(db):
 
 @pytest.mark.parametrize(
     ("before", "expected"),
-    [((), "It is not known"), ((1, 5), "grows by"), ((10, 10), "neither grows"), ((90, 50), "Time left: about 1 min")],
+    [((1, 5), "grows by"), ((10, 10), "neither grows"), ((90, 50), "Time left: about 1 min")],
 )
 def test_status_says_whether_the_backlog_grows(db, before, expected):
     leave_waiting(10)
     record_backlog(*before)
     assert expected in read_status()
+
+
+def test_status_says_nothing_of_a_trend_that_is_not_known(db):
+    leave_waiting(10)
+    assert "backlog" not in read_status()
 
 
 @pytest.mark.parametrize(
