@@ -148,7 +148,7 @@ def _describe_unfinished(report: StatusReport) -> Iterator[str]:
     headlines = write_headlines(report.unfinished)
     for headline in headlines:
         yield f"{headline}."
-    if headlines and current().COUNTS:
+    if headlines and current().COUNTS and report.trend:
         yield describe_trend(report.trend)
     rows = [name_columns()]
     for group in report.unfinished:

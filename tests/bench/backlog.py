@@ -84,5 +84,5 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.bench.backlog", description=__doc__)
     parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys in the large backlog")
     parser.add_argument("--rounds", type=int, default=40, help="rounds in which each variant has one turn")
-    parser.add_argument("--rows", nargs="+", choices=("requests", "backlog"), default=("requests", "backlog"))
+    parser.add_argument("--rows", nargs="+", choices=("requests", "backlog"), default=("backlog",))
     run(parser, report)
