@@ -60,6 +60,9 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "reserved tag": (
         Edit("drf/versions.py", "slot = self.reservation.take_for_action()", "slot = Slot(self.alias, 0, UUID(int=0))"),
     ),
+    "reserved row": (Edit("operations/versions.py", "row.reserve(record_id)", "pass"),),
+    "version of a changed row": (Edit("operations/versions.py", "has_raised = self.raise_if_changed()", "pass"),),
+    "schema of an operation": (Edit("operations/run.py", "note_schemas() | ", ""),),
     "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_header", "needs_check=False"),),
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
@@ -158,6 +161,8 @@ EXPECTED_IN = {
     "lease of a resumed key": "tests/integration/management/test_resume.py",
     **{name: "tests/integration/storage/test_conditional_take.py" for name in PROTECTIONS if name.endswith(" take")},
     "reserved tag": "tests/integration/drf/test_precondition_actions.py",
+    "reserved row": "tests/integration/drf/test_precondition_payments.py",
+    "version of a changed row": "tests/integration/drf/test_precondition_payments.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "check in a proxy": "tests/internals/test_python.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
@@ -198,6 +203,9 @@ NOTICED_LATER = {
     ),
     "unsigned id of a webhook": LaterTest(
         "full", "tests/extras/test_refused_signatures.py", "test_a_second_id_that_is_not_signed_is_refused"
+    ),
+    "schema of an operation": LaterTest(
+        "full", "tests/extras/test_tenants.py", "test_work_ends_the_same_whoever_finishes_it"
     ),
     "canceled intent": LaterTest(
         "full", "tests/extras/test_stripe_flows.py", "test_an_unpaid_intent_that_a_500_has_left_pays_no_seller"

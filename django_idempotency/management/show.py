@@ -84,7 +84,7 @@ def run(output: Output, options: Options) -> None:
         search = finding.Search(alias, keys, callers, options["scope"], deadline=deadline)
         report.records = search.find(partial(output.track, alias))
         _add_causes(alias, report.records)
-        _add_repeats(report.records, search, deadline)
+        _add_repeats(report.records, search, options["time_limit"])
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if options["body"]:
@@ -111,8 +111,9 @@ def _add_causes(alias: str, records: list[Any]) -> None:
         record.cause = causes.get(record.pk)
 
 
-def _add_repeats(records: list[Any], search: finding.Search, deadline: float) -> None:
+def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) -> None:
     if search.keys:
+        deadline = time.monotonic() + time_limit / 10  # Whoever looks up one key does not expect to wait.
         for record in records:
             record.repeats, record.repeats_cut_short = find_repeats(record, deadline)
         return

@@ -156,7 +156,8 @@ def _split_words(name: str) -> str:
 
 
 def shorten_key(key: IdempotencyKey) -> str:
-    return Truncator(key.key).chars(14)
+    """Keep the end too, since all keys of a client may have one prefix."""
+    return key.key if len(key.key) <= 20 else f"{key.key[:13]}…{key.key[-6:]}"
 
 
 def describe_gap(key: IdempotencyKey, other: IdempotencyKey) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from datetime import timedelta
 from types import SimpleNamespace
 from uuid import uuid4
@@ -46,6 +47,7 @@ class Processor:
                 **json.loads(request.content),
                 "id": f"pay_{len(self.payments)}",
                 "status": self.verdict,
+                "created": time.time(),
             }
             self.payments.append(self.by_key[key])
         if fault == "lost answer":
@@ -140,6 +142,17 @@ def test_a_pending_payment_is_booked_only_once_it_is_paid(pay, processor):
     processor.payments[0]["status"] = "paid"
     let_time_pass()
     assert (sweep(), pay(), booked()) == (["finished"], 201, ["pay_0"])
+
+
+def test_a_payment_of_an_expired_key_is_not_taken_for_that_of_its_reuse(pay, processor):
+    assert pay() == 201
+    IdempotencyKey.objects.all().delete()
+    processor.by_key.clear()
+    processor.payments[0]["created"] -= 2 * 86_400
+    processor.faults = ["lost request"]
+    assert pay() == 503
+    let_time_pass()
+    assert (pay(), sorted(booked())) == (201, ["pay_0", "pay_1"])
 
 
 def test_a_search_that_fails_does_not_count_as_no_payment(pay, processor):

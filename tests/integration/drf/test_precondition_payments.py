@@ -78,6 +78,11 @@ def test_the_tag_of_an_unfinished_payment_serves_an_edit_and_no_second_payment(s
     assert list(shop.charges.values()) == ["a"]
 
 
+def test_an_action_that_fails_after_it_has_updated_the_row_changes_the_tag(shop):
+    assert send(shop, "a", Action(("update rows", "return 409"))) == 409
+    assert send(shop, "b", PATCH, tag=1) == 412
+
+
 @pytest.mark.wide
 def test_of_racing_actions_with_and_without_a_transaction_one_takes_effect(shop):
     if connection.vendor == "sqlite":
