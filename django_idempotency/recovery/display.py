@@ -157,7 +157,8 @@ def _split_words(name: str) -> str:
 
 def shorten_key(key: IdempotencyKey) -> str:
     """Keep the end too, since all keys of a client may have one prefix."""
-    return key.key if len(key.key) <= 20 else f"{key.key[:13]}…{key.key[-6:]}"
+    start, rest = key.key[:13], key.key[14:]
+    return f"{start}…{rest[-6:]}" if rest else key.key
 
 
 def describe_gap(key: IdempotencyKey, other: IdempotencyKey) -> str:

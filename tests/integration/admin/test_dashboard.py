@@ -157,6 +157,7 @@ class TestSigns:
             claim(
                 state="sealed", lease_expires_at=None, claimed_at=now - timedelta(seconds=seconds), sealed_at=now,
                 expires_at=now + timedelta(hours=20), response_status=201, response_headers=[], response_body=b"{}",
+                fingerprint=bytes(32),
             )  # fmt: skip
         page = viewer.get(PAGE)
         assert page.context["signs"] is None
