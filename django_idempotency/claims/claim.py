@@ -482,6 +482,14 @@ def find_current_claim() -> Claim | None:
     return claim
 
 
+def find_outermost_claim() -> Claim | None:
+    """Return the claim of the view or function that has called all others."""
+    claim = find_current_claim()
+    while claim is not None and claim.outer is not None:
+        claim = claim.outer
+    return claim
+
+
 def is_rolled_back(error: BaseException) -> bool:
     """Return ``True`` if nothing can have been committed, ``False`` if it is unknown.
 

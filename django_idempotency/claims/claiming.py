@@ -284,6 +284,10 @@ def database_for(policy: ResolvedPolicy, scope: str) -> str:
     return alias
 
 
+def has_record(policy: ResolvedPolicy, scope: str, key: str) -> bool:
+    return store_for(database_for(policy, scope)).find(record_id(scope, key)) is not None
+
+
 def _decide_arrival(request: KeyedRequest, policy: ResolvedPolicy, taken_over: Record | None) -> RequestOutcome:
     """Return the outcome to report for the arrival of a request that may run."""
     if request.counted_as is not None:

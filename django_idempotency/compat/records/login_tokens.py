@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...claims.claiming import database_for
-from ...core.keys import record_id
+from ...claims.claiming import has_record
 from ...core.scope import build_scope
 from ...http.plan import Plan
 from ...scopes import names_login_tokens
-from ...storage import store_for
 
 
 def find_principal_of_token(plan: Plan, key: str, read_principal: Callable[[], str | None]) -> str | None:
@@ -19,7 +17,6 @@ def find_principal_of_token(plan: Plan, key: str, read_principal: Callable[[], s
         principal = read_principal()  # The scope of the project may add something to the name, such as a tenant.
     finally:
         names_login_tokens.reset(before)
-    if not principal:
+    if not principal or not has_record(plan.policy, build_scope(principal, plan.endpoint), key):
         return None
-    scope = build_scope(principal, plan.endpoint)
-    return principal if store_for(database_for(plan.policy, scope)).find(record_id(scope, key)) else None
+    return principal

@@ -13,7 +13,7 @@ from functools import partial, wraps
 from typing import Any
 
 from ...claims.atomic import TransactionalClaim
-from ...claims.claim import find_current_claim
+from ...claims.claim import find_outermost_claim
 from ...claims.watched_rows import is_write
 from ...internals.django.signals import Receiver
 
@@ -22,9 +22,7 @@ logger = logging.getLogger("django_idempotency")
 
 def keep_writes(receiver: Receiver) -> Receiver:
     """Return a receiver that is called once more if it has written, and the claim has rolled that back."""
-    claim = find_current_claim()
-    while claim is not None and claim.outer is not None:
-        claim = claim.outer
+    claim = find_outermost_claim()
     if not isinstance(claim, TransactionalClaim):
         return receiver
     return wraps(receiver)(partial(_call_and_watch, claim, receiver))

@@ -12,11 +12,9 @@ from django.db import router
 from django.http import HttpRequest
 
 from ...claims.claim import Claim
-from ...claims.claiming import database_for
-from ...core.keys import record_id
+from ...claims.claiming import has_record
 from ...core.scope import build_scope
 from ...scopes import GUEST_NAME, name_guest, name_session
-from ...storage import store_for
 from ..plan import Plan
 
 _FORMER_NAME = "_idempotency_former_name"
@@ -75,10 +73,7 @@ def find_former_principal(
         principal = read_principal()  # The scope of the project may add something to the name, such as a tenant.
     finally:
         setattr(session, GUEST_NAME, name)
-    if not principal:
-        return None
-    scope = build_scope(principal, plan.endpoint)
-    if not store_for(database_for(plan.policy, scope)).find(record_id(scope, key)):
+    if not principal or not has_record(plan.policy, build_scope(principal, plan.endpoint), key):
         return None
     # SessionMiddleware deletes the cookie of an empty session, and the next retry needs it. A modified session would
     # replace the cookie that the first response has set.

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from django.db import connections
 
 from ...claims.atomic import TransactionalClaim
-from ...claims.claim import find_current_claim
+from ...claims.claim import find_outermost_claim
 from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
 from ...internals.django.db_requests import has_opted_out
@@ -62,9 +62,7 @@ class Writes:
 
 
 def _find_running_claim() -> TransactionalClaim | None:
-    claim = find_current_claim()
-    while claim is not None and claim.outer is not None:
-        claim = claim.outer
+    claim = find_outermost_claim()
     # Once the claim is ending, a rollback is this package's, and not the view's.
     if not isinstance(claim, TransactionalClaim) or claim.patches.is_ending:
         return None
