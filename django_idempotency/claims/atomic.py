@@ -87,7 +87,7 @@ class TransactionalClaim(Claim):
         self._explain_durable_block(error)
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
-        self.patches.is_ending = True  # The cursors of the view end with its writes.
+        self.guards.patches.is_ending = True  # The cursors of the view end with its writes.
         if self._find_faulty_alias():
             return  # Nothing will be sealed.
         driver = self.block.connection.connection
@@ -244,8 +244,8 @@ class TransactionalClaim(Claim):
         else:
             if action is Action.UNDO_AND_SEAL:
                 self.undo_writes()
-            if self._resets and (facts.cannot_commit or self.health.broken_by_view):
-                self._resets.repeat()  # The rollback of the writes has also undone the project's RESET statements.
+            if facts.cannot_commit or self.health.broken_by_view:
+                self.guards.repeat_resets()
 
     def _find_faulty_alias(self) -> str | None:
         return next((alias for alias, block in self.transactions.blocks.items() if block.find_fault()), None)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -33,14 +32,12 @@ from ..failpoints import hit_failpoint
 from ..internals.asgiref import shield_coroutines
 from ..internals.django import db
 from ..internals.django.db import within_test_case
-from ..internals.django.db_patches import Patches
 from ..internals.generators import close_generators
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..signals import report
 from ..storage import Store
-from ..storage.advisory_locks import LockKeeper
-from ..storage.connecting import connect_outside_transaction, repeat_if_broken
+from ..storage.connecting import repeat_if_broken
 from ..storage.dialects import Now
 from ..storage.errors import (
     find_first_failure,
@@ -52,10 +49,10 @@ from ..storage.errors import (
     sqlstate,
     transient_cause,
 )
-from ..storage.resets import Resets
 from ..storage.transaction_state import is_busy
 from .blocks import Block
 from .failures import TransactionHealth
+from .guards import ConnectionGuards
 from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
@@ -123,8 +120,6 @@ class Claim:
     is_over = False
     """Whether its transactions have ended."""
 
-    _resets: Resets | None = None
-
     _was_left_open = False
     """Whether a failed phase left a generator open. It can be closed only once the exception leaves the operation."""
 
@@ -152,8 +147,7 @@ class Claim:
         self.outer: Claim | None = None
         """The claim of the view or the function that has called this one."""
         self.health = TransactionHealth()
-        self.patches = Patches()
-        self._lock_keepers: list[LockKeeper] = []
+        self.guards = ConnectionGuards(self.connection, transactions, row.scope)
         self._handled_by_caller = sys.exc_info()[1]
 
     # Each mode defines these.
@@ -192,7 +186,7 @@ class Claim:
         raise NotImplementedError
 
     def _may_be_taken_over(self, error: BaseException) -> bool:  # noqa: ARG002
-        """Return ``True`` if, after ``error``, a record with another owner means a take-over, ``False`` otherwise."""
+        """Return whether a record with another owner, found after ``error``, means that this claim was lost."""
         return True
 
     def _finish(self, result: HandlerResult) -> RecordedResponse | None:
@@ -202,40 +196,6 @@ class Claim:
         raise NotImplementedError
 
     # All modes share these.
-
-    def guard_connections(self) -> None:
-        """Prevent reconnecting inside a transaction. Call this before claiming the key.
-
-        Some database backends silently reconnect when a query fails, which would lose the writes made so far.
-        """
-        for connection in {self.connection, *[block.connection for block in self.transactions.blocks.values()]}:
-            self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
-
-    def keep_locks(self) -> None:
-        """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""
-        self._lock_keepers.append(LockKeeper(self.connection, self.row.scope))
-        for block in self.transactions.blocks.values():
-            if block.connection is not self.connection:
-                self._lock_keepers.append(LockKeeper(block.connection, self.row.scope))
-
-    def restore_connections(self, *, has_failed: bool) -> None:
-        """Undo ``guard_connections`` and ``keep_locks``. Call this after the transactions."""
-        self.patches.remove(has_failed=has_failed)
-        while self._lock_keepers:
-            self._lock_keepers.pop().stop()
-
-    def send_postponed_unlocks(self) -> None:
-        """Free the advisory locks that project code could not free in a broken transaction, after its rollback."""
-        for keeper in self._lock_keepers:
-            keeper.send_postponed()
-
-    def record_setting_resets(self) -> None:
-        """Record statements such as ``RESET ROLE`` from now on, so that they can be repeated after a rollback.
-
-        Call this after the handler if more project code runs before ``finish()``. See ``storage.resets``.
-        """
-        self._resets = self._resets or Resets()
-        self._resets.watch(block.connection for block in self.transactions.blocks.values())
 
     def close_generators(self, error: BaseException | None, phase_block: Block | None = None) -> None:
         """Close the generators left by the code that raised ``error``, if an atomic block or a query is still open."""
@@ -257,11 +217,11 @@ class Claim:
         current_claim.set(self)
         shield_coroutines()
         self.begin()
-        self.keep_locks()
+        self.guards.keep_locks()
         self._arrival = arrival
 
     def is_within(self, owner_token: UUID | None) -> bool:
-        """Return ``True`` if this claim, or that of one of its callers, has this token, ``False`` otherwise."""
+        """Return whether this claim, or that of one of its callers, has this token."""
         return self.row.owner_token == owner_token or (self.outer is not None and self.outer.is_within(owner_token))
 
     def give_up(self, error: BaseException) -> None:
@@ -275,7 +235,7 @@ class Claim:
             else:
                 self.transactions.roll_back()
         finally:
-            self.restore_connections(has_failed=True)
+            self.guards.remove(has_failed=True)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         """Seal the response or release the key, and commit.
@@ -361,9 +321,7 @@ class Claim:
         """
         raised = None
         try:
-            self.patches.is_ending = True
-            if self._resets:
-                self._resets.stop_watching()
+            self.guards.prepare_end()
             return how()
         except BaseException as error:
             self.transactions.roll_back()  # A worker timeout may have interrupted how() with a transaction open.
@@ -376,18 +334,19 @@ class Claim:
         finally:
             self.is_over = True
             current_claim.set(self.outer)
-            self.restore_connections(has_failed=bool(self.ended or raised))
-            if self._resets and (self.ended or raised):
-                self._resets.repeat()
+            failure = self.ended or raised
+            self.guards.remove(has_failed=bool(failure))
+            if failure:
+                self.guards.repeat_resets()
             if self._reporter is not None:
                 self._reporter.report_arrival(self._arrival)
-                if outcome := self.ended or raised:
-                    self._reporter.report_end(outcome)
+                if failure:
+                    self._reporter.report_end(failure)
             for call in self.after_end:
                 call()
 
     def _is_worth_a_retry(self) -> bool:
-        """Return ``True`` if another attempt has the key by now, or the database is down, ``False`` otherwise."""
+        """A retry helps if another attempt has the key by now, or if the database is down."""
         kept = IdempotencyKey.objects.using(self.store.alias).filter(pk=self.row.id).exclude(expires_at__lte=Now())
         try:
             return repeat_if_broken(connections[self.store.alias], kept.exists)
@@ -491,8 +450,5 @@ def find_outermost_claim() -> Claim | None:
 
 
 def is_rolled_back(error: BaseException) -> bool:
-    """Return ``True`` if nothing can have been committed, ``False`` if it is unknown.
-
-    If the connection broke, the COMMIT may have succeeded.
-    """
+    """Return whether ``error`` proves that nothing was committed. A broken connection proves nothing."""
     return isinstance(error, IntegrityError | BrokenTransaction) or not is_lost(sqlstate(error))

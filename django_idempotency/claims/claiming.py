@@ -108,7 +108,7 @@ def claim_key(
     attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
-        attempt.guard_connections()
+        attempt.guards.prevent_reconnects()
         if (replay := _ensure_partition(attempt, request)) is None:
             hit_failpoint("before_claim")
             replay = _claim_or_replay(attempt, request, wait)
@@ -136,14 +136,14 @@ def claim_key(
         raise
     if replay is None:
         return attempt
-    attempt.restore_connections(has_failed=False)
+    attempt.guards.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
 
 
 def _is_inside_claim(attempt: Claim) -> bool:
-    """Return ``True`` in the transaction of another claim, which will wait for the standby, ``False`` otherwise."""
+    """In the transaction of another claim, that claim waits for the standby."""
     outer = find_current_claim() if attempt.transactions.has_caller else None
     return outer is not None and outer.connection is attempt.connection and not outer.transactions.has_caller
 

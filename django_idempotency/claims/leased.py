@@ -65,7 +65,7 @@ class CommittedClaim(Claim):
             self._renewal = renewal.start(self.store.alias, row.id, row.owner_token, row.lease, backend_pid)
 
     def _is_committed(self) -> bool:
-        """Return ``False`` inside a TestCase, where the renewal would not see the claim, ``True`` otherwise."""
+        """Inside a TestCase it is not, so the renewal would not see the claim."""
         return not connections[self.store.alias].in_atomic_block
 
     def watch_transaction(self) -> None:

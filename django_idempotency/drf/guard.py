@@ -256,7 +256,7 @@ class Guard(FrameworkAdapter):
         finally:
             self._is_running = False
             if self.claim and (self._runs_code_after_handler or self.exception is not None):
-                self.claim.record_setting_resets()  # The project may still RESET a setting in the transaction.
+                self.claim.guards.record_resets()  # The project may still RESET a setting in the transaction.
 
     def _claim_once(self, plan: Plan | None, request: Request, method: str, handler: Handler) -> None:
         """Claim the key at the first call of a handler. Later calls share that claim, or its failure."""
@@ -330,7 +330,7 @@ class Guard(FrameworkAdapter):
         if isinstance(getattr(response, "accepted_renderer", None), BrowsableAPIRenderer):
             self.represent = partial(represent_page, view=self._view)
         if self.claim and (response.status_code >= 400 or post_render_callbacks(response)):
-            self.claim.record_setting_resets()  # Rendering may RESET a setting, which a rollback would undo.
+            self.claim.guards.record_resets()  # Rendering may RESET a setting, which a rollback would undo.
         return self.leave(response)
 
     def _refuse_loop(self, response: HttpResponseBase) -> None:

@@ -321,14 +321,14 @@ def _resolve(claim: PhasedClaim, record: Record, definition: Definition | None) 
             f"the body_codec of {endpoint_of(record.scope)} is not found in ROOT_URLCONF; set it on the operation"
         )
     outer = current_claim.set(claim)  # for KeyRouter, as in a view
-    claim.guard_connections()
+    claim.guards.prevent_reconnects()
     try:
-        claim.keep_locks()
+        claim.guards.keep_locks()
         claim.start_renewal()
         run(claim, definition, is_retry=False)
     finally:
         claim.stop_renewal()
-        claim.restore_connections(has_failed=claim.sealed is None)
+        claim.guards.remove(has_failed=claim.sealed is None)
         current_claim.reset(outer)
     return SweepOutcome.FINISHED
 

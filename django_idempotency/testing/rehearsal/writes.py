@@ -64,6 +64,6 @@ class Writes:
 def _find_running_claim() -> TransactionalClaim | None:
     claim = find_outermost_claim()
     # Once the claim is ending, a rollback is this package's, and not the view's.
-    if not isinstance(claim, TransactionalClaim) or claim.patches.is_ending:
+    if not isinstance(claim, TransactionalClaim) or claim.guards.patches.is_ending:
         return None
     return claim

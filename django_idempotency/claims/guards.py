@@ -1,0 +1,71 @@
+"""Keep the transactions of a claim from changing what the project's own code does with its connections."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ..internals.django.db_patches import Patches
+from ..storage.advisory_locks import LockKeeper
+from ..storage.connecting import connect_outside_transaction
+from ..storage.resets import Resets
+from .transactions import RequestTransactions
+
+
+class ConnectionGuards:
+    """The guards of one claim, on the connection of its key and on those of its other transactions."""
+
+    def __init__(self, connection: BaseDatabaseWrapper, transactions: RequestTransactions, scope: str) -> None:
+        self._connection = connection
+        self._transactions = transactions
+        self._scope = scope
+        self.patches = Patches()
+        self._lock_keepers: list[LockKeeper] = []
+        self._resets: Resets | None = None
+
+    def prevent_reconnects(self) -> None:
+        """Call this before claiming the key.
+
+        Some database backends silently reconnect when a query fails, which would lose the writes made so far.
+        """
+        for connection in self._find_connections():
+            self.patches.apply(connection, partial(connect_outside_transaction, os.getpid()))
+
+    def keep_locks(self) -> None:
+        """Make the project's advisory locks last until the COMMIT. Call this before its code runs."""
+        for connection in self._find_connections():
+            self._lock_keepers.append(LockKeeper(connection, self._scope))
+
+    def send_postponed_unlocks(self) -> None:
+        """Free the advisory locks that project code could not free in a broken transaction, after its rollback."""
+        for keeper in self._lock_keepers:
+            keeper.send_postponed()
+
+    def record_resets(self) -> None:
+        """Record statements such as ``RESET ROLE``. Call this after the handler, if more project code follows."""
+        self._resets = self._resets or Resets()
+        self._resets.watch(block.connection for block in self._transactions.blocks.values())
+
+    def repeat_resets(self) -> None:
+        """Call this after a rollback, which has undone them."""
+        if self._resets:
+            self._resets.repeat()
+
+    def prepare_end(self) -> None:
+        """Call this before the COMMIT or the ROLLBACK."""
+        self.patches.is_ending = True
+        if self._resets:
+            self._resets.stop_watching()
+
+    def remove(self, *, has_failed: bool) -> None:
+        """Call this after the transactions."""
+        self.patches.remove(has_failed=has_failed)
+        while self._lock_keepers:
+            self._lock_keepers.pop().stop()
+
+    def _find_connections(self) -> list[BaseDatabaseWrapper]:
+        blocks = self._transactions.blocks.values()
+        others = [block.connection for block in blocks if block.connection is not self._connection]
+        return [self._connection, *others]
