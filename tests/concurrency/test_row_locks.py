@@ -75,8 +75,9 @@ def meet(crowd, payer, pausing, monkeypatch):
 
 def waits_for(session, seconds):
     with connection.cursor() as cursor:
+        # From the start of the wait, as the deadlock check counts. On a busy machine, the query begins long before.
         cursor.execute(
-            "SELECT clock_timestamp() - query_start >= make_interval(secs => %s) FROM pg_stat_activity WHERE pid = %s",
+            "SELECT bool_or(clock_timestamp() - waitstart >= make_interval(secs => %s)) FROM pg_locks WHERE pid = %s",
             (seconds, session),
         )
         return cursor.fetchone()[0]
