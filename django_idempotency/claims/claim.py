@@ -283,7 +283,7 @@ class Claim:
             raise SilentTooLong(reason) from error
 
     def is_raw_driver_error(self, error: BaseException | None) -> bool:
-        """Return ``True`` for a driver's exception that bypassed Django's wrapping, as in psycopg's ``copy()``."""
+        """Some exceptions of the driver bypass Django's wrapping, as in psycopg's ``copy()``."""
         connection: Any = connections[self.store.alias]
         return isinstance(error, connection.Database.Error)
 

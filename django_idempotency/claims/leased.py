@@ -18,9 +18,9 @@ from ..internals.django import db
 from ..storage.connecting import repeat_if_broken
 from ..storage.transaction_state import has_lost_connection
 from . import renewal
-from .atomic import TransactionalClaim
 from .blocks import refuse_outer_block
 from .claim import Claim, SilenceLimit
+from .transactional import TransactionalClaim
 
 logger = logging.getLogger("django_idempotency")
 

@@ -268,7 +268,7 @@ class PhasedClaim(CommittedClaim):
             self._has_lost_connection |= _was_replaced(driver, connection)
 
     def _has_committed(self, error: Exception, is_recorded: Callable[[Record], object]) -> bool:
-        """Return ``True`` if only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
+        """Return whether only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
         if self._unconfirmed is None:
             return False
         record = self.look_up(error)

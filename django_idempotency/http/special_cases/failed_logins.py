@@ -12,8 +12,8 @@ from copy import copy
 from functools import partial, wraps
 from typing import Any
 
-from ...claims.atomic import TransactionalClaim
 from ...claims.claim import find_outermost_claim
+from ...claims.transactional import TransactionalClaim
 from ...claims.watched_rows import is_write
 from ...internals.django.signals import Receiver
 

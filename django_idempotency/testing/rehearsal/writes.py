@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 from django.db import connections
 
-from ...claims.atomic import TransactionalClaim
 from ...claims.claim import find_outermost_claim
+from ...claims.transactional import TransactionalClaim
 from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
 from ...internals.django.db_requests import has_opted_out

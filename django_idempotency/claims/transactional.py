@@ -1,0 +1,344 @@
+"""What ATOMIC and LEASED mode share: the effect and the seal are in one transaction around the view.
+
+A claim ends in one of two methods:
+
+- ``_finish`` if there is a response. ``failures.decide`` says whether an error response is sealed or releases the key.
+  If an exception handler made that response, the view's writes are gone: the framework's adapter, such as
+  ``drf/guard.py``, has called ``undo`` before that handler.
+- ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
+"""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from functools import partial
+from typing import NoReturn
+
+from django.db import Error as DatabaseFailure, connections
+
+from ..core.errors import (
+    BrokenTransaction,
+    IdempotencyError,
+    OutcomeUnknown,
+    StoreUnavailable,
+    without_arguments,
+)
+from ..core.outcome_rules import Decision
+from ..core.request_outcomes import RequestOutcome
+from ..core.scope import endpoint_of
+from ..core.states import RecordedResponse, State
+from ..failpoints import hit_failpoint, is_armed
+from ..internals.django import db
+from ..internals.django.db import cannot_commit
+from ..internals.django.db_savepoints import NestedSavepoint
+from ..notices import warn_once
+from ..storage import store_for
+from ..storage.errors import error_class
+from ..storage.standbys import require_replicated
+from ..storage.transaction_state import has_lost_connection, is_begun, require_commit
+from .blocks import Block
+from .claim import Claim, HandlerResult, is_rolled_back
+from .failures import Action, Facts, decide
+from .on_commit import has_new_hooks, run_dropped_hooks
+
+logger = logging.getLogger("django_idempotency")
+
+
+_CAUGHT_ERROR = (
+    "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
+    "own, and catch the error around the block"
+)
+
+_DURABLE_BLOCK = (
+    "%s cannot use atomic(durable=True): with a key, it runs in a transaction that also records its result. Remove "
+    "durable=True, and use transaction.on_commit() for what must follow the commit. If a part must commit by itself, "
+    "make it a phase of an operation (mode=PHASED)."
+)
+
+
+class TransactionalClaim(Claim):
+    block: Block
+    """The transaction of the effect and the seal."""
+
+    has_undone_exception = False
+    """Whether the view has raised an exception that its framework turns into a response."""
+
+    def begin(self) -> None:
+        self._hooks_before: dict[str, int] = {}
+        for alias, block in self.transactions.blocks.items():
+            self._hooks_before[alias] = len(db.hooks_of(block.connection))
+            # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
+            if self.outer is None:
+                db.set_errors(block.connection, False)
+
+    def _finish(self, result: HandlerResult) -> None:
+        try:
+            response = self._prepare_seal(result)
+        except BaseException as error:  # noqa: BLE001 - raised again
+            self._fail_to_record(result, error)
+        if response is None:
+            self.close_generators(None)
+            self._abandon(None)
+            return
+        self._seal_and_commit(response, result)
+        self.log_sealed(response)
+        hit_failpoint("after_commit")
+        if self.block.outermost:
+            require_replicated(self.connection)
+
+    def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
+        """Return the response to seal, or None to release the key."""
+        rule = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
+        is_success = result.status < 400 and result.exception is None and rule is Decision.SEAL
+        if not is_success or self.health.marked_for_rollback or self.health.connection_lost:
+            facts = self._gather_facts(result, rule)
+            action = decide(facts)
+            self._carry_out(action, facts)
+            if action is Action.RELEASE:
+                return None
+        response = result.record()
+        self._require_intact(result)  # After record(), because a stream or a codec could break the transaction.
+        hit_failpoint("before_seal")
+        self.stop_renewal()
+        return response
+
+    def _require_intact(self, result: HandlerResult) -> None:
+        """Check that each transaction is the one that was opened, and can commit what the response tells the client."""
+        for alias, block in self.transactions.blocks.items():
+            is_lost = db.had_errors(block.connection) and has_lost_connection(block.connection)
+            # After an exception, the response tells of no writes, and the REST framework marks other databases.
+            if is_lost or block.find_fault() or (result.exception is None and cannot_commit(block.connection)):
+                self._refuse(alias)
+
+    def _seal_and_commit(self, response: RecordedResponse, result: HandlerResult) -> None:
+        """Return only if the response is committed, together with the effect."""
+        hooks = self.transactions.isolate_hooks()
+        commit_may_be_sent = True
+        try:
+            is_committed = self._try_in_one_round_trip(response)
+            if not is_committed:
+                commit_may_be_sent = False
+                self._seal(response, durable=self.block.outermost)
+                commit_may_be_sent = True
+                self._commit(result)
+        except BaseException as error:
+            if not commit_may_be_sent:
+                self._fail_to_seal(error)
+            self._require_committed(error)
+            logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
+            run_dropped_hooks(hooks.get(self.store.alias, []))
+
+    def _try_in_one_round_trip(self, response: RecordedResponse) -> bool:
+        """Send the seal and the COMMIT together, if possible. Return whether they are done. If not, nothing changed."""
+        if self.policy.body_codec is not None:
+            return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
+        if len(self.transactions.blocks) > 1 or not self.block.outermost:
+            return False  # Another database must commit first, or a caller commits later.
+        if isinstance(self.block.savepoint, NestedSavepoint) or is_armed("after_seal"):
+            return False  # Django or a test must act between the two.
+        row, retention = self.row, self.policy.retention.total_seconds()
+        if not self.store.seal_and_commit(row.id, row.owner_token, response, retention=retention, lease=row.lease):
+            return False
+        # Everything is committed. If a log handler has failed since, Django must still call the on_commit hooks.
+        self.block.connection.set_rollback(False)
+        self.transactions.end(self.store.alias, self.block.commit)
+        return True
+
+    def _commit(self, result: HandlerResult) -> None:
+        """:raises BrokenTransaction: the claim, its effect and its seal are not committed."""
+        # Check this before other databases commit, and before a broken savepoint is rolled back with the seal in it.
+        require_commit(self.block.connection)
+        self.block.release_savepoints()
+        # An execute_wrapper of the project may have broken this transaction, or another one.
+        require_commit(self.block.connection, is_next=False)
+        if result.exception is None:
+            broken = self.transactions.find_broken()
+            if broken:
+                require_commit(connections[min(broken)])
+        self.transactions.commit(last=self.store.alias)
+
+    def _require_committed(self, error: BaseException) -> None:
+        """Look up whether the COMMIT has succeeded in spite of ``error``, and raise unless it has.
+
+        :raises OutcomeUnknown: it may have succeeded, or may yet.
+        """
+        # Roll back first: the look-up and the next request need a clean connection.
+        self.transactions.roll_back()
+        if not isinstance(error, Exception):
+            logger.warning("%s was interrupted at its COMMIT. A retry finds out its outcome.", self.row.id)
+            raise error
+        self.refuse_if_race_lost(error)
+        try:
+            record = self.look_up(error)
+        except OutcomeUnknown:
+            self.end_lease_later()
+            raise
+        if record is not None and record.state is State.SEALED:
+            return
+        if is_rolled_back(error):  # by a deferred constraint or a trigger of the project
+            self._abandon(error)
+            raise error
+        if record is not None:
+            # In LEASED mode, the retry need not wait for the end of the lease. If the server is still committing, the
+            # release waits for it, and changes nothing.
+            self.release()
+        raise OutcomeUnknown from error
+
+    # The rest is for views and seals that fail.
+
+    def undo_writes(self) -> None:
+        """Undo what the handler has written, but not the claim, and leave a transaction that can commit."""
+        raise NotImplementedError
+
+    def undo(self, error: BaseException | None = None) -> None:
+        super().undo(error)
+        self.has_undone_exception |= error is not None
+        self._explain_durable_block(error)
+        self._update_health()
+        self.health.marked_for_rollback |= self.transactions.find_broken()
+        self.guards.patches.is_ending = True  # The cursors of the view end with its writes.
+        if self._find_faulty_alias():
+            return  # Nothing will be sealed.
+        driver = self.block.connection.connection
+        try:
+            self.undo_writes()
+        except DatabaseFailure:
+            # Do not hide the view's exception behind this one. The broken transaction is rolled back at the end.
+            if not self.store.may_be_lost_race(error):  # Galera has rolled back already.
+                logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
+        # If a ROLLBACK fails, Django reconnects. The new connection lacks the project's settings, such as the tenant.
+        if self.block.connection.connection is not driver and not self.health.closed_by_view:
+            self.health.connection_lost = True
+
+    def _explain_durable_block(self, error: BaseException | None) -> None:
+        """Add the cause to Django's error, and log it too, because an exception handler may hide the error."""
+        if error is None or not db.is_nested_durable_error(error):
+            return
+        endpoint = endpoint_of(self.row.scope)
+        error.args = (f"{error} {_DURABLE_BLOCK % endpoint}",)
+        self.after_end.append(partial(warn_once, endpoint, _DURABLE_BLOCK, endpoint))
+
+    def _update_health(self) -> None:
+        for block in self.transactions.blocks.values():
+            self.health.closed_by_view |= db.was_closed(block.connection)
+            if db.had_errors(block.connection):
+                self.health.had_operational_error = True
+                self.health.connection_lost |= has_lost_connection(block.connection)
+
+    def before_rendering(self) -> None:
+        broken = self.transactions.find_broken()
+        self.health.marked_for_rollback |= broken
+        self.health.broken_by_view = self.store.alias in broken
+        if self.health.broken_by_view:
+            self.undo()
+
+    def _abandon(self, error: BaseException | None) -> None:
+        """Roll back and release the key.
+
+        :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
+        """
+        hit_failpoint("before_release")
+        self._explain_durable_block(error)
+        if self.is_raw_driver_error(error):
+            db.set_errors(self.connection, True)
+        if error is not None:
+            self._update_health()
+            # The release clears needs_rollback. So Django would commit if a decorator turns the error into a response.
+            self.health.marked_for_rollback |= self.transactions.find_broken()
+        if self.release():
+            logger.info("%s is released.", self.row.id)
+            self.ended = self.ended or RequestOutcome.RELEASED
+        if self.health.marked_for_rollback:
+            self.transactions.undo_request(*self.health.marked_for_rollback)
+        hit_failpoint("after_release")
+        if self.health.closed_by_view and (self.is_raw_driver_error(error) or isinstance(error, DatabaseFailure)):
+            logger.error(
+                "%s: the connection was closed inside its transaction. Call connection.close() and "
+                "close_old_connections() before the protected code, and not in it.",
+                self.row.id,
+            )
+        elif error is not None:
+            self.refuse_if_transient(error)
+
+    def _fail_to_record(self, result: HandlerResult, error: BaseException) -> NoReturn:
+        """Release the key after an error that a stream or a codec of the project may have raised."""
+        # As text, because a report would show the variables of the traceback, and with them the body.
+        lines = "".join(traceback.format_tb(error.__traceback__))
+        result.discard()
+        self.close_generators(error)
+        try:
+            self._abandon(without_arguments(error))
+        finally:
+            if not isinstance(error, IdempotencyError):
+                cause = error_class(error)
+                logger.error("%s: its response could not be recorded: %s at\n%s", self.row.id, cause, lines)
+        raise error
+
+    def _fail_to_seal(self, error: BaseException) -> NoReturn:
+        """Release the key, because its response could not be sealed."""
+        if isinstance(error, DatabaseFailure | StoreUnavailable):
+            self.ended = RequestOutcome.UNAVAILABLE  # Alerts would take RELEASED for a refusal by the view.
+        self._abandon(without_arguments(error))
+        if isinstance(error, DatabaseFailure):
+            logger.error(
+                "%s could not be sealed: %s. If the database is healthy, look whether the view changes the role or the "
+                "search_path of its transaction.",
+                self.row.id,
+                error_class(error),
+            )
+            raise StoreUnavailable(error_class(error)) from error
+        raise error
+
+    def _gather_facts(self, result: HandlerResult, rule: Decision) -> Facts:
+        self._update_health()
+        return Facts(
+            rule=rule,
+            status=result.status,
+            raised=result.exception is not None,
+            may_have_saved=result.may_have_saved,
+            health=self.health,
+            key_alias=self.store.alias,
+            broken_aliases=self.transactions.find_broken(),
+            has_written=self._has_written,
+            has_fault=lambda: self._find_faulty_alias() is not None,
+        )
+
+    def _carry_out(self, action: Action, facts: Facts) -> None:
+        """Raise the error of ``action``, or prepare for the seal or the release that follows in ``_finish``."""
+        if action is Action.RETRY:
+            self.require_connection()  # It is lost, so this raises the error for a 503.
+        elif action is Action.REFUSE:
+            self._refuse(self._find_faulty_alias() or min(facts.broken_aliases, default=self.store.alias))
+        elif action is Action.RELEASE:
+            if facts.rule is Decision.SEAL:
+                logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
+        else:
+            if action is Action.UNDO_AND_SEAL:
+                self.undo_writes()
+            if facts.cannot_commit or self.health.broken_by_view:
+                self.guards.repeat_resets()
+
+    def _find_faulty_alias(self) -> str | None:
+        return next((alias for alias, block in self.transactions.blocks.items() if block.find_fault()), None)
+
+    def _refuse(self, alias: str) -> NoReturn:
+        """Raise ``TransactionConflict`` if the connection was lost, and otherwise ``BrokenTransaction``."""
+        self._update_health()
+        self.require_connection()
+        block = self.transactions.blocks.get(alias)
+        cause = (block and block.find_fault()) or _CAUGHT_ERROR
+        error = BrokenTransaction(f"The transaction on {alias!r} is not committed: {cause}.")
+        logger.error("%s: %s", self.row.id, *error.args)
+        raise error
+
+    def _has_written(self) -> bool:
+        """Return whether a release would undo something that the view has done."""
+        used = [block.connection for block in self.transactions.blocks.values()]
+        # A task that waits for the COMMIT leaves no trace in the database.
+        if any(has_new_hooks(each, self._hooks_before.get(each.alias, 0)) for each in used):
+            return True
+        # The view may have written to other databases too. Only those of the same vendor as the key's are asked.
+        vendor = self.block.connection.vendor
+        asked = [each for each in used if each.vendor == vendor and not cannot_commit(each)]
+        return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
