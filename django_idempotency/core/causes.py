@@ -97,6 +97,19 @@ def read_reason(stored: str | None) -> Reason | None:
     return reason
 
 
+def note_killed_sweeps(text: str, count: int) -> Reason:
+    """Return a reason that also stores how many sweeps in a row have not ended. No column has that count."""
+    return Reason(text, Cause.SWEEPER_KILLED, detail=str(count))
+
+
+def read_killed_sweeps(stored: str | None) -> int:
+    """Return the count of ``note_killed_sweeps``. Any other reason resets it, also the one that asks for a review."""
+    reason = read_reason(stored)
+    if reason is None or reason.cause is not Cause.SWEEPER_KILLED or not reason.detail.isdecimal():
+        return 0
+    return int(reason.detail)
+
+
 def _parse(stored: str) -> Reason:
     parts = _STORED.fullmatch(stored)
     if parts is None:

@@ -22,7 +22,7 @@ from ..claims.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, des
 from ..claims.phased import PhasedClaim
 from ..claims.transactions import RequestTransactions
 from ..conf import current
-from ..core.causes import Cause, Reason, read_reason
+from ..core.causes import Cause, Reason, note_killed_sweeps, read_killed_sweeps, read_reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
 from ..core.open_calls import time_until_overdue
 from ..core.operations import Definition, UnknownCode
@@ -134,7 +134,7 @@ def sweep_claim(store: Store, record: Record, time_limit: TimeLimit | None = Non
     reason = ""
     failure = None
     try:
-        _expect_to_be_killed(store, claim, record, definition)
+        _limit_killed_sweeps(store, claim, record, definition)
         outcome = _resolve(claim, record, definition)
     except Exception as error:
         failure = error
@@ -194,27 +194,19 @@ def _find_retry_after(claim: PhasedClaim, error: Exception | None) -> float:
     return max(0.0, refusal.retry_after) if refusal else 0.0
 
 
-def _expect_to_be_killed(store: Store, claim: PhasedClaim, record: Record, definition: Definition | None) -> None:
-    """Record a reason that stays only if this sweep never ends, such as by its use of memory.
+def _limit_killed_sweeps(store: Store, claim: PhasedClaim, record: Record, definition: Definition | None) -> None:
+    """Count this sweep as killed beforehand, since a killed process stores nothing. Its outcome replaces that count.
 
     :raises NeedsReview: the last three sweeps did not end. A person can have it swept again.
     """
-    killed = _count_killed(record)
+    killed = read_killed_sweeps(record.held_reason)
     if killed >= _MOST_KILLED:
         raise KilledSweepers("three sweepers in a row were killed here, perhaps by a limit on memory or time")
     if record.sweeps >= _SWEEPS_IN_AN_HOUR:  # Most claims are resolved before, and need no further statement.
         pause = min(_pause_after(record.sweeps), _find_time_left(claim, definition))
         text = f"a sweeper took over {locate(record.progress)}, and is still at work or was killed"
-        reason = Reason(text, Cause.SWEEPER_KILLED, detail=str(killed + 1))
+        reason = note_killed_sweeps(text, killed + 1)
         store.hold(record.id, claim.row.owner_token, reason, sweep_after=max(pause, 0.0))
-
-
-def _count_killed(record: Record) -> int:
-    """Return how many sweeps in a row have not ended. After a review, the count begins anew."""
-    reason = read_reason(record.held_reason)
-    if reason is None or reason.cause is not Cause.SWEEPER_KILLED or not reason.detail.isdecimal():
-        return 0
-    return int(reason.detail)
 
 
 def report_record(outcome: RequestOutcome, store: Store, record: Record) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from django.db.models import Q, Value, When
 
-from ...core.causes import Cause, Reason
+from ...core.causes import Cause, Reason, note_killed_sweeps
 
 _KILLED = ("the last sweep did not end", "the last two sweeps did not end", "the last three sweeps did not end")
 
@@ -50,7 +50,7 @@ _WORDINGS = (
 def read_old_reason(text: str) -> Reason:
     """The bare name of an error has the cause OTHER: either the operation or its resolver may have raised it."""
     if text in _KILLED:
-        return Reason(text, Cause.SWEEPER_KILLED, str(_KILLED.index(text) + 1))
+        return note_killed_sweeps(text, _KILLED.index(text) + 1)
     for beginning, part, cause in _WORDINGS:
         if text.startswith(beginning) and part in text:
             return Reason(text, cause)
