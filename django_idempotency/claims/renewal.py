@@ -41,7 +41,7 @@ class Renewal:
     cap_deadline: float = field(init=False)
     """When RENEWAL_CAP runs out. After that, the lease is renewed only while the owner has a transaction open."""
     due: float = field(init=False)
-    _pause: float = 0.25
+    _pause: float = 0.5
     """Seconds until the next attempt to end the lease, which double each time."""
 
     def __post_init__(self) -> None:
@@ -53,9 +53,11 @@ class Renewal:
         self.backend_pid, self.cap_deadline = None, _next_cap_deadline()
 
     def schedule(self) -> None:
-        self._pause *= 2
-        # After a third of the lease, so that two renewals may fail.
-        self.due = time.monotonic() + (self.lease / 3 or self._pause)
+        if self.lease == 0:
+            self.due = time.monotonic() + self._pause
+            self._pause *= 2
+        else:
+            self.due = time.monotonic() + self.lease / 3  # Two renewals may fail before the lease expires.
 
     def stop(self) -> None:
         _renewer().remove(self)
