@@ -1,7 +1,10 @@
 """Keep other requests with ``If-Match`` away from a row that no transaction keeps locked.
 
-One slot reserves the version while an action runs. An operation can outlast its action, so another slot reserves the
-row for it. That one only keeps a second operation from starting, until the first is over and the version has risen.
+An operation can outlast the action that has started it, so each has its own slots:
+
+- An action takes a slot for the version, while it runs. That keeps other actions away.
+- An operation takes a slot for the row, until it is over and the version has risen. That only keeps the operations of
+  other requests from starting. It also takes a slot for the version, the only one that workers of 0.5.0 look for.
 """
 
 from __future__ import annotations
@@ -46,41 +49,50 @@ class Reservation:
 
     def find_operations(self) -> dict[UUID, bool]:
         """Return the record id of each operation that has the row, and whether it is marked as finished."""
-        return {slot.token: is_marked for slot, is_marked in self._find_slots() if is_marked or _is_unfinished(slot)}
+        slots = self._find_operation_slots()
+        return {slot.token: is_marked for slot, is_marked in slots if is_marked or _is_unfinished(slot)}
 
     def take_for_operation(self, record_id: UUID, *, beside: Collection[UUID]) -> bool:
-        """Call this before the operation's first record. Return False if a rival has the row."""
-        taken = set()
-        for slot, is_marked in self._find_slots():
+        """Call this before the operation's first record. Return False if a rival has the row.
+
+        :param beside: the record ids of the unfinished operations of the same action, which are no rivals.
+        """
+        of_same_action = set()
+        for slot, is_marked in self._find_operation_slots():
             if slot.token == record_id or not (is_marked or _is_unfinished(slot)):
                 slot.release()
             elif slot.token in beside:
-                taken.add(slot.name)
-        of_version, *of_row = self._name_operation_slots()
-        free = [name for name in of_row if name not in taken][:1]
-        wanted = free if of_version in taken else [*free, of_version]
+                of_same_action.add(slot.name)
+        for_version, *for_row = self._name_operation_slots()
+        remaining = [name for name in for_row if name not in of_same_action]
+        wanted = remaining[:1]  # A rival wants the same one, so only one of the two gets it.
+        if for_version not in of_same_action:
+            wanted.append(for_version)
         return all(Slot(self.slot_alias, name, record_id).take(LONGEST_OPERATION) for name in wanted)
 
     def mark_finished(self, record_id: UUID) -> bool:
         """Leave the version to the running action, and to a sweeper if that dies. Return whether it was reserved."""
-        slots = [slot for slot, _ in self._find_slots() if slot.token == record_id]
+        slots = self._find_slots_of(record_id)
         pause = current().LEASE.total_seconds()
         for slot in slots:
             store_for(slot.alias).hold(slot.id, record_id, json.dumps(asdict(self)), sweep_after=pause, end_lease=True)
         return bool(slots)
 
     def release_from_operation(self, record_id: UUID) -> None:
-        for slot, _ in self._find_slots():
-            if slot.token == record_id:
-                slot.release()
+        for slot in self._find_slots_of(record_id):
+            slot.release()
 
-    def _find_slots(self) -> list[tuple[Slot, bool]]:
+    def _find_slots_of(self, record_id: UUID) -> list[Slot]:
+        return [slot for slot, _ in self._find_operation_slots() if slot.token == record_id]
+
+    def _find_operation_slots(self) -> list[tuple[Slot, bool]]:
+        """Return each slot that is taken, and whether ``mark_finished`` has marked it."""
         return find_slots(self.slot_alias, self._name_operation_slots())
 
     def _name_operation_slots(self) -> list[str]:
-        of_version = f"{self.row} {self.version}"  # Workers of 0.5.0 take and look for only this one.
-        of_row = [f"{self.row} #{number}" for number in range(_MOST_OPERATIONS)]
-        return [_name_slot("operation", subject) for subject in (of_version, *of_row)]
+        for_version = f"{self.row} {self.version}"
+        for_row = [f"{self.row} #{number}" for number in range(_MOST_OPERATIONS)]
+        return [_name_slot("operation", subject) for subject in (for_version, *for_row)]
 
     @property
     def slot_alias(self) -> str:
