@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -42,7 +41,7 @@ class LostAnswers:
     def __init__(self, effects: Callable[[], int], outside: Callable[[], int]) -> None:
         self._effects = effects
         self._outside = outside
-        self._sends: defaultdict[str, list[_Send]] = defaultdict(list)
+        self._lost_sends: dict[str, _Send] = {}
         self.doubled: list[str] = []
         """The calls that took effect twice."""
         self.doubts: dict[str, str] = {}
@@ -59,7 +58,7 @@ class LostAnswers:
     @property
     def were_made(self) -> bool:
         """Whether the request has called a system that takes keys."""
-        return bool(self._sends)
+        return bool(self._lost_sends)
 
     @contextmanager
     def losing(self) -> Iterator[list[str]]:
@@ -68,35 +67,39 @@ class LostAnswers:
         call = Op.call
 
         def watched(op: Op, name: str, fn: Callable[[str], Any], **options: Any) -> Any:
-            return call(op, name, partial(self._attempt, name, fn, lost), **options)
+            return call(op, name, partial(self._lose_first_answer, name, fn, lost), **options)
 
         # A retry would ask the resolver, and never make the second send that is watched here.
         with patch.object(Op, "call", watched), deciding(reverse=False):
             yield lost
 
-    def _attempt(self, name: str, fn: Callable[[str], Any], lost: list[str], key: str) -> Any:
+    def _lose_first_answer(self, name: str, fn: Callable[[str], Any], lost: list[str], key: str) -> Any:
+        """Run in place of ``fn``. A system that takes no keys gets no second send, so its answer is not lost."""
         claim: Any = find_current_claim()
         definition = registry[claim.progress.operation]
         call = claim.progress.step(name)
         resolver = definition.resolver_of(call)
-        is_first = name not in self._sends
-        if definition.void is not None and name not in self.reversible:
+        takes_keys = definition.options_of(call).takes_keys
+        is_reversible = definition.void is not None
+        is_first_send = name not in self._lost_sends
+        if is_reversible and name not in self.reversible:
             self.reversible.append(name)
-        if resolver is not None and is_first:
-            self._check_resolver(resolver, name, sent=None)
+        if resolver is not None and is_first_send:
+            self._check_resolver_before_send(resolver, name)
+
         sent = self._send(name, fn, key)
-        if definition.options_of(call).takes_keys:
-            self._sends[name].append(sent)
-            if is_first:
-                lost.append(name)
-                raise AnswerLost
-            self._judge(name, self._sends[name][0], sent)
-        elif resolver is None and definition.void is None:
+        if takes_keys and is_first_send:
+            self._lost_sends[name] = sent
+            lost.append(name)
+            raise AnswerLost
+        if takes_keys:
+            self._compare_sends(name, self._lost_sends[name], sent)
+        elif resolver is None and not is_reversible:
             self.doubts[name] = "the other system takes no keys, so a resolver or a person would have to decide"
+
         answer = sent.answer
         if resolver is not None:
-            # The operation goes on with the result of the resolver, which shows whether that has the right form.
-            answer = self._check_resolver(resolver, name, sent.answer) or sent.answer
+            answer = self._check_resolver_after_send(resolver, name, answer)
         if answer.declined:
             raise Declined(answer.result)
         return answer.result
@@ -119,31 +122,35 @@ class LostAnswers:
         is_counted = has_effect or self._outside() > outside
         return _Send(answer, has_effect, is_counted)
 
-    def _check_resolver(self, resolver: Resolver, name: str, sent: Happened | None) -> Happened | None:
-        """Ask the resolver, before the call is sent or with its true answer. Return what it has found."""
+    def _check_resolver_before_send(self, resolver: Resolver, name: str) -> None:
+        found = self._ask(resolver, name)
+        if isinstance(found, Happened) and not self.has_earlier_runs:
+            self.wrong_resolvers[name] = "has returned Happened before the call was sent"
+
+    def _check_resolver_after_send(self, resolver: Resolver, name: str, sent: Happened) -> Happened:
+        """Return the answer to go on with. That of the resolver is preferred, to show whether it has the right form."""
+        found = self._ask(resolver, name)
+        if isinstance(found, Happened):
+            if found.declined == sent.declined:
+                self.resolved.append(name)
+                return found
+            self.wrong_resolvers[name] = f"has returned declined={found.declined}, unlike the call"
+        elif isinstance(found, Unknown):
+            self.doubts[name] = f"its resolver could not tell: {found.reason}"
+        elif isinstance(found, DidNotHappen) and not sent.declined:
+            self.wrong_resolvers[name] = "has returned DidNotHappen after the call had succeeded"
+        return sent
+
+    def _ask(self, resolver: Resolver, name: str) -> Happened | DidNotHappen | Unknown | None:
         claim: Any = find_current_claim()
         try:
-            found = ask_resolver(resolver, claim.store.find(claim.row.id))
+            return ask_resolver(resolver, claim.store.find(claim.row.id))
         except Exception as error:  # noqa: BLE001 - it fails the check
             self.error = error
             self.wrong_resolvers[name] = f"has raised {error!r}"
             return None
-        if sent is None:
-            if isinstance(found, Happened) and not self.has_earlier_runs:
-                self.wrong_resolvers[name] = "has returned Happened before the call was sent"
-        elif isinstance(found, Unknown):
-            self.doubts[name] = f"its resolver could not tell: {found.reason}"
-        elif isinstance(found, DidNotHappen):
-            if not sent.declined:
-                self.wrong_resolvers[name] = "has returned DidNotHappen after the call had succeeded"
-        elif found.declined != sent.declined:
-            self.wrong_resolvers[name] = f"has returned declined={found.declined}, unlike the call"
-        else:
-            self.resolved.append(name)
-            return found
-        return None
 
-    def _judge(self, name: str, first: _Send, again: _Send) -> None:
+    def _compare_sends(self, name: str, first: _Send, again: _Send) -> None:
         if first.is_counted and not again.is_counted:
             return  # The answers may still differ, for example in a time.
         if again.has_effect or again.answer != first.answer:
