@@ -96,7 +96,7 @@ def by_user(request: Any) -> str | None:
 
 
 def is_authenticated(request: Any) -> bool:
-    """Return ``True`` if the request has a user, even one without an id, ``False`` otherwise."""
+    """A user without an id counts too."""
     return bool(getattr(getattr(request, "user", None), "is_authenticated", False)) and not _is_guest(request)
 
 
@@ -130,7 +130,7 @@ def _read_id(user: Any, name: str) -> Any:
 
 
 def _is_guest(request: Any) -> bool:
-    """Return ``True`` if the user is the one that the project's settings give to all strangers, ``False`` otherwise."""
+    """The guest is the user that the project's settings give to all strangers."""
     make = _maker_of_guests()
     if make is None or would_authenticate(request, "authenticator"):
         return False
@@ -235,7 +235,7 @@ def name_application(request: Any) -> str | None:
 
 
 def has_doubtful_user(request: Any) -> bool:
-    """Return ``True`` if the user's id may be new in each request, ``False`` otherwise.
+    """Return whether the user's id may be new in each request.
 
     Such a user cannot be left out of the scope: another attempt may read it from the database, and would run again.
     """
@@ -313,7 +313,7 @@ _WEB_TOKEN = re.compile(r"(\w+ )?(?P<header>[\w=-]+)(\.[\w=-]*){2,4}")
 
 
 def _is_web_token(text: str) -> bool:
-    """Return ``True`` if the header names an algorithm (RFC 7515), ``False`` otherwise. API keys can have dots too."""
+    """The header of a web token names an algorithm (RFC 7515). API keys can have dots too."""
     with suppress(ValueError):
         if found := _WEB_TOKEN.fullmatch(text):
             header = urlsafe_b64decode(f"{found['header']}==")
@@ -347,7 +347,7 @@ def _is_access_token(row: Model) -> bool:
 
 
 def _is_new_each_time(row: Any) -> bool:
-    """Return ``True`` if the row, and perhaps its primary key, was made for this request, ``False`` otherwise."""
+    """Return whether the row, and perhaps its primary key, was made for this request."""
     if not row._state.adding:  # noqa: SLF001
         return False
     for field in row._meta.pk_fields:  # noqa: SLF001

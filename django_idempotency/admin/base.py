@@ -100,10 +100,7 @@ def database_of(request: HttpRequest) -> str:
 
 
 def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
-    """Return ``True`` if the id of a row names that caller in the keys of a database too, ``False`` otherwise.
-
-    In a database with users of its own, such as that of another tenant, somebody else may have the id.
-    """
+    """In a database with users of its own, such as that of another tenant, somebody else may have the caller's id."""
     if alias in _databases_of_account(request):
         return True
     model: Any = get_user_model()
@@ -121,7 +118,7 @@ def is_same_caller(request: HttpRequest, alias: str, caller: Any) -> bool:
 
 
 def _is_copied(user: Any, users: Any) -> bool:
-    """Return ``True`` if ``users`` are copies for foreign keys, and this one is among them, ``False`` otherwise."""
+    """Return whether ``users`` are copies for foreign keys, and this one is among them."""
     # Staff shows that a database has accounts of its own. Without that field, nothing tells them from copies.
     if not any(field.name == "is_staff" for field in user._meta.fields):
         return False

@@ -127,10 +127,7 @@ class IdempotentTask(HookedTask):
         return result_of(result)
 
     def _may_wait(self, error: IdempotencyError) -> bool:
-        """Return ``True`` if a retry should follow ``error``, ``False`` otherwise.
-
-        :raises MaxRetriesExceededError: the task has lost its lease too often.
-        """
+        """:raises MaxRetriesExceededError: the task has lost its lease too often."""
         runs: int = self.request.get(CUT_OFF, 0) + 1
         if isinstance(error, SilentTooLong):
             return runs < MOST_CUT_OFF_RUNS and (self.max_retries is None or runs <= self.max_retries)

@@ -149,7 +149,7 @@ def check_key_routers() -> Iterator[CheckMessage]:
 
 
 def follows_key(model: type[Model]) -> bool:
-    """Return ``True`` if a ``KeyRouter`` sends the rows of a model to the database of the key, ``False`` otherwise."""
+    """Return whether a ``KeyRouter`` sends the rows of a model to the database of the key."""
     with suppress(Exception):  # E013 reports a wrong label, and a router of the project may need a tenant.
         for each in router.routers:
             if isinstance(each, KeyRouter) and model in each.models:

@@ -46,7 +46,7 @@ def defer_hooks(connection: BaseDatabaseWrapper, last: BaseDatabaseWrapper) -> N
 
 
 def has_new_hooks(connection: BaseDatabaseWrapper, counted: int) -> bool:
-    """Return ``True`` if the project has added a hook after the first ``counted`` ones, ``False`` otherwise."""
+    """Return whether the project has added a hook after the first ``counted`` ones."""
     new = db.hooks_of(connection)[counted:]
     return any(getattr(hook, "func", None) is not report_after_commits for _, hook, _ in new)
 

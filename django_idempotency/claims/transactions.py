@@ -132,7 +132,6 @@ class RequestTransactions:
         """Roll back the transactions on all databases except ``alias``, and begin them again."""
 
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:  # noqa: ARG002
-        """Return ``True`` if only Django's own transaction is open, ``False`` otherwise."""
         return False
 
     def undo_request(self, *aliases: str) -> None:

@@ -81,17 +81,14 @@ def wait_for_sweeper(definition: Definition, record: Record) -> float:
 
 
 def may_send_again(options: CallOptions, call: Step, *, now: float) -> bool:
-    """Return ``True`` if a call without an answer can be sent again and has no second effect, ``False`` otherwise.
-
-    :param now: the time by the same clock as ``call.started_at``.
-    """
+    """Another send must have no second effect. ``now`` is by the same clock as ``call.started_at``."""
     if call.was_never_executed:
         return True
     return options.takes_keys and not overdue(options, call, now=now)
 
 
 def overdue(options: CallOptions, call: Step, *, now: float) -> bool:
-    """Return ``True`` if the other system may soon forget the key of the call, ``False`` otherwise."""
+    """A call is overdue when the other system may soon forget its key."""
     return time_until_overdue(options, call, now=now) <= 0
 
 

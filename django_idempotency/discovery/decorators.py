@@ -23,7 +23,7 @@ _HARMLESS = (
 
 
 def has_unknown_decorator(handler: Any) -> bool:
-    """Return ``True`` if a decorator of ``handler`` may check access, ``False`` otherwise."""
+    """Return whether a decorator of ``handler`` may check access."""
     for layer in filter(wraps_another, layers_of(handler)):
         modules = [getattr(each, "__module__", "") for each in decorators_in(layer)]
         if not modules:  # It is no method_decorator.

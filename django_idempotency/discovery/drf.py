@@ -70,7 +70,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
 
 
 def has_unreached_mixin(view: ViewInUse) -> bool:
-    """Return ``True`` if a ``dispatch`` in front of the mixin seems to skip it, ``False`` otherwise."""
+    """Return whether a ``dispatch`` in front of the mixin seems to skip it."""
     return _has_mixin(view) and IdempotencyMixin not in reached_classes(view.cls) and bool(_find_declared(view))
 
 
@@ -108,7 +108,6 @@ def _apply_mark(mark: Mark | None, base: Any) -> Any:
 
 
 def has_policy_hook(view: ViewInUse) -> bool:
-    """Return ``True`` if the view chooses the policy for each request, ``False`` otherwise."""
     return _has_mixin(view) and overrides(view.cls, "get_idempotency_policy")
 
 
@@ -120,7 +119,7 @@ def find_precondition_headers(view: ViewInUse) -> list[str]:
 
 
 def lets_clients_choose_automatic_id(view: ViewInUse) -> bool:
-    """Return ``True`` if ``create_by_put`` writes a field that the database numbers, ``False`` otherwise."""
+    """Return whether ``create_by_put`` writes a field that the database numbers."""
     if not _creates_by_put(view):
         return False
     for model, _ in _find_models(view):
@@ -249,7 +248,6 @@ def _is_enough(view: ViewInUse, holds: Callable[[Any], bool]) -> bool:
 
 
 def _admits_anonymous(permission: Any) -> bool:
-    """Return ``True`` if a permission is known to let anybody call an unsafe method, ``False`` otherwise."""
     decides = getattr(permission, "has_permission", None)
     return decides is AllowAny.has_permission or decides is BasePermission.has_permission
 

@@ -43,7 +43,6 @@ class Endpoint:
 
     @property
     def needs_protection(self) -> bool:
-        """``True`` if it has none, and neither ``protect()`` nor UNPROTECTED excludes it, ``False`` otherwise."""
         return not (self.is_protected or self.is_excluded or self.url.startswith(current().UNPROTECTED or ()))
 
 

@@ -27,7 +27,7 @@ def find_protections(view: ViewInUse) -> list[Protection]:
 
 
 def has_unreached_protection(view: ViewInUse) -> bool:
-    """Return ``True`` if its only protection is in a ``dispatch`` that seems to be skipped, ``False`` otherwise."""
+    """Return whether its only protection is in a ``dispatch`` that seems to be skipped."""
     return view.has_protected_dispatch and not find_protections(view)
 
 

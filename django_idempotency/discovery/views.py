@@ -75,7 +75,6 @@ class ViewInUse:
 
     @cached_property
     def has_protected_dispatch(self) -> bool:
-        """``True`` if one of its classes has ``dispatch`` under ``idempotent_view``, ``False`` otherwise."""
         return any(map(is_protected, _list_dispatches(getattr(self.cls, "__mro__", ()))))
 
     @cached_property
@@ -207,7 +206,7 @@ def find_unsafe_methods(view: ViewInUse) -> set[str]:
 
 
 def _answers_in_dispatch(view: ViewInUse) -> bool:
-    """Return ``True`` for a class with its own ``dispatch`` and no handlers, as for GraphQL, ``False`` otherwise."""
+    """Such a class has its own ``dispatch`` and no handlers, as for GraphQL."""
     methods = set(View.http_method_names) - {"options"}  # Each view inherits that one.
     if own_attribute(view.view, "actions") or any(hasattr(view.cls, method) for method in methods):
         return False
@@ -228,7 +227,7 @@ def find_transactions(layers: Sequence[Any], around: Iterable[Any]) -> set[str]:
 
 
 def _has_outer_revision(view: ViewInUse) -> bool:
-    """Return ``True`` if ``RevisionMixin`` of django-reversion is outside the protection, ``False`` otherwise."""
+    """Return whether ``RevisionMixin`` of django-reversion is outside the protection."""
     origin = own_attribute(view.view, "idempotency_origin")
     return getattr(view.cls, "revision_atomic", False) and not own_attribute(origin, "view_class")
 
@@ -266,7 +265,7 @@ def _list_layers(functions: Iterable[Any]) -> list[Any]:
 
 
 def _wraps_other_function(layer: Any, handlers: set[int]) -> bool:
-    """Return ``True`` for a wrapper that leads neither to a ``dispatch`` nor to a handler, ``False`` otherwise."""
+    """Such a wrapper leads neither to a ``dispatch`` nor to a handler."""
     if not own_attribute(layer, "__wrapped__") or dotted_path(layer).endswith(".dispatch"):
         return False
     return handlers.isdisjoint(map(id, layers_of(layer)))
@@ -294,7 +293,6 @@ def _find_views(
 
 
 def _is_admin_site(resolver: URLResolver) -> bool:
-    """Return ``True`` for the URLs of an ``AdminSite``, ``False`` otherwise."""
     # An API for staff may be called "admin" too, and a project may wrap the views of a site. So look for this URL.
     return resolver.app_name == "admin" and any(view.routes[0].endswith("jsi18n/") for view in _find_views(resolver))
 

@@ -16,7 +16,6 @@ from .requests import has_key
 
 
 def is_async(view: Any) -> bool:
-    """Return ``True`` if ``view`` must be awaited, ``False`` otherwise."""
     if iscoroutinefunction(view):
         return True
     # The dispatch of an asynchronous class is an ordinary function that returns a coroutine.
@@ -25,9 +24,9 @@ def is_async(view: Any) -> bool:
 
 
 def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
-    """Return ``False`` if the view will run without a claim and without verification, ``True`` otherwise.
+    """A view without a claim and without verification needs no thread.
 
-    Such a view is awaited directly, so that a disconnect cancels it and its tasks can outlive it.
+    It is awaited directly, so that a disconnect cancels it and its tasks can outlive it.
     """
     if policy.verify is not None:
         return True

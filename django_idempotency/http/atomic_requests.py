@@ -45,7 +45,7 @@ def transactions_of(
 
 
 def leads_to(callback: Any, view: Any) -> bool:
-    """Return ``True`` if ``callback`` is ``view`` with its decorators, ``False`` otherwise.
+    """Return whether ``callback`` is ``view`` with its decorators.
 
     :param view: a function or a class.
     """

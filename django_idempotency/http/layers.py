@@ -40,12 +40,11 @@ def reachable_from(view: Any) -> Iterator[Any]:
 
 
 def wraps_another(layer: Any) -> bool:
-    """Return ``True`` if there is a layer inside this one, ``False`` otherwise."""
     return any(each is not layer and _may_be_view(each) for each in _references_of(layer))
 
 
 def is_dummy(view: Any) -> bool:
-    """Return ``True`` for the function that ``method_decorator`` first tries a decorator on, ``False`` otherwise."""
+    """``method_decorator`` first tries each decorator on a dummy function."""
     return dotted_path(view).startswith(f"{method_decorator.__module__}.")
 
 
@@ -55,7 +54,6 @@ def own_attribute(layer: Any, name: str) -> Any:
 
 
 def is_protected(layer: Any) -> bool:
-    """Return ``True`` if a decorator of this package has given ``layer`` a policy, ``False`` otherwise."""
     return own_attribute(layer, "idempotency_policy") is not None
 
 

@@ -132,6 +132,6 @@ def _effective_status(response: HttpResponseBase, exception: BaseException | Non
 
 
 def _is_validation_error(exception: BaseException | None) -> bool:
-    """Return ``True`` for a ``ValidationError`` of any package, such as pydantic's, ``False`` otherwise."""
+    """The ``ValidationError`` of any package counts, such as pydantic's."""
     names = (cls.__name__ for cls in type(exception).__mro__)
     return "ValidationError" in names or getattr(exception, "default_code", None) == "invalid"

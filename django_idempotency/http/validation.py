@@ -120,7 +120,7 @@ def _validate_layers(view: Any, methods: Collection[str]) -> None:
 
 
 def is_ninja_operation(layer: Any) -> bool:
-    """Return ``True`` for an operation of Django Ninja or a route of Ninja Extra, ``False`` otherwise."""
+    """A route of Ninja Extra counts too."""
     # Ninja is not imported for this, because it is an extra. Its views are functions, or methods of operations.
     owners = (layer, *type(getattr(layer, "__self__", None)).__mro__)
     is_declared = any(own_attribute(layer, name) for name in (OF_OPERATION, OF_CONTROLLER))
@@ -182,7 +182,7 @@ def find_inherited(classes: Iterable[type], name: str) -> Iterator[Any]:
 
 
 def mentions(method: Any, name: str) -> bool:
-    """Return ``True`` if the code of a method has this global name or attribute, ``False`` otherwise."""
+    """Return whether the code of a method has this global name or attribute."""
     if type(method) is FunctionType:
         return _function_mentions(method, name)
     return has_name(layers_of(method), name)

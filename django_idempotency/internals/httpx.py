@@ -19,10 +19,7 @@ def find_retried_request(error: Exception) -> Request | None:
 
 
 def can_repeat_body(request: Request) -> bool:
-    """Return ``True`` if another attempt would send the whole body, ``False`` otherwise.
-
-    httpx refuses only a generator that it has used. Of any other iterator or file, it sends what is left.
-    """
+    """httpx refuses only a generator that it has used. Of any other iterator or file, it sends what is left."""
     stream = request.stream
     if isinstance(stream, ByteStream):
         return True

@@ -20,7 +20,7 @@ def status_of(connection: BaseDatabaseWrapper) -> int | None:
 
 
 def awaits_begin(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the driver will send a plain BEGIN ahead of the next statement, ``False`` otherwise."""
+    """Return whether the driver will send a plain BEGIN ahead of the next statement."""
     driver: Any = connection.connection
     return (
         getattr(driver, "_autocommit", None) is False

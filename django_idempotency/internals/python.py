@@ -54,7 +54,7 @@ def codes_of(values: Iterable[Any]) -> Iterator[CodeType]:
 
 
 def has_name(functions: Iterable[Any], name: str) -> bool:
-    """Return ``True`` if one of the functions uses this global name or attribute, ``False`` otherwise."""
+    """Return whether one of the functions uses this global name or attribute."""
     return any(name in code.co_names for code in codes_of(functions))
 
 

@@ -13,7 +13,7 @@ TRACERS = ("ddtrace.", "elasticapm.", "newrelic.api.", "newrelic.hooks.", "opent
 
 
 def is_tracer(layer: Any) -> bool:
-    """Return ``True`` if ``layer`` only records a span around its ``__wrapped__``, ``False`` otherwise."""
+    """Return whether ``layer`` only records a span around its ``__wrapped__``."""
     module = defining_module(layer)
     if module == "contextlib":  # The decorator of OpenTelemetry is a context manager.
         module = defining_module(closure_of(layer).get("self"))

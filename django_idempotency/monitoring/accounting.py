@@ -20,7 +20,7 @@ _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-(?P<version>[0-9a-f])[0-9a-f]{3}-[0
 
 
 def looks_derived(text: str) -> bool:
-    """Return ``True`` if the text is a UUID of version 8, as every derived key is, ``False`` otherwise."""
+    """Every derived key is a UUID of version 8."""
     match = _UUID.fullmatch(text)
     return match is not None and match["version"] == "8"
 

@@ -33,7 +33,6 @@ _APPLIED = "_idempotency_in_force"
 
 
 def is_policy_applied(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
-    """Return ``True`` if a guard has applied this very policy to the request, ``False`` otherwise."""
     return getattr(request, _APPLIED, None) is policy
 
 
@@ -183,13 +182,12 @@ class Guard(FrameworkAdapter):
         return returned or other
 
     def _needs_id_of_user(self, policy: ResolvedPolicy) -> bool:
-        """Return ``True`` if ``request.user`` is refused without a permanent id, ``False`` otherwise."""
+        """Return whether ``request.user`` is refused without a permanent id."""
         if policy.scope is by_user:
             return bool(getattr(getattr(self.request, "user", None), "is_authenticated", False))
         return policy.scope in GENERIC and has_doubtful_user(self.request)
 
     def _has_set_user(self) -> bool:
-        """Return ``True`` if the authentication has put a user into ``request.user``, ``False`` otherwise."""
         user = getattr(self.request, "user", None)
         return user is not self._user_before and bool(getattr(user, "is_authenticated", False))
 

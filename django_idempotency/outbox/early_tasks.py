@@ -113,7 +113,7 @@ def _check_django_task(sender: type, task_result: Any, **_: object) -> None:
 
 
 def _is_safe_backend(backend: type, alias: str) -> bool:
-    """Return ``True`` if no worker gets a task before the COMMIT on ``alias``, ``False`` otherwise."""
+    """Return whether no worker gets a task before the COMMIT on ``alias``."""
     if backend.__name__ in ("ImmediateBackend", "DummyBackend"):
         return True
     if backend.__module__.startswith(_HUEY_APP):

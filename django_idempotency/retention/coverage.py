@@ -35,7 +35,7 @@ _reaches: dict[str, float] = {}
 
 
 def is_covered(alias: str, retention: timedelta) -> bool:
-    """Return ``True`` if a record that is sealed soon will find its partition, ``False`` otherwise.
+    """Return whether a record that is sealed soon will find its partition.
 
     This asks the database only if this process does not know.
 

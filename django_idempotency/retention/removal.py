@@ -40,10 +40,9 @@ ORDER BY a.xact_start LIMIT 1
 
 
 def begin(connection: BaseDatabaseWrapper, *, patience: timedelta) -> bool:
-    """Prepare the pruner's own connection.
+    """Prepare the pruner's own connection. Return False if another pruner is at work.
 
     :param patience: how long a DETACH may wait, whatever the time limits of the role.
-    :returns: ``True`` if no other pruner is at work, ``False`` otherwise.
     """
     with connection.cursor() as cursor:
         if _is_pooled(connection, cursor):
@@ -67,7 +66,7 @@ def end(connection: BaseDatabaseWrapper) -> None:
 
 
 def _is_pooled(connection: BaseDatabaseWrapper, cursor: Any) -> bool:
-    """Return ``True`` if other clients share the session, with its settings and locks, ``False`` otherwise."""
+    """Behind a pooler, other clients share the session, with its settings and locks."""
     driver: Any = connection.connection
     cursor.execute("SELECT pg_backend_pid()")
     return bool(cursor.fetchone()[0] != driver.info.backend_pid)
@@ -79,7 +78,6 @@ def trusted_now(connection: BaseDatabaseWrapper) -> datetime:
 
 
 def holds_unexpired(connection: BaseDatabaseWrapper, name: str) -> bool:
-    """Return ``True`` if a partition has a record that may still answer a request, ``False`` otherwise."""
     with _short_transaction(connection) as cursor:
         return _holds_unexpired(cursor, name, trusted_now(connection))
 

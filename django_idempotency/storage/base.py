@@ -181,8 +181,7 @@ class Store(Protocol):
         ...
 
     def has_written(self) -> bool:
-        """Return ``True`` if the open transaction has changed something since the claim, ``False`` if not, or if this
-        kind of database cannot tell."""
+        """Return whether the open transaction has written since the claim, or False if the database cannot tell."""
         ...
 
     def now(self) -> float:

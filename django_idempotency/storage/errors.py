@@ -100,7 +100,7 @@ def sqlstate(error: BaseException) -> str | None:
 
 
 def _is_pgpool_disconnect(error: BaseException) -> bool:
-    """Return ``True`` if Pgpool-II has lost its server, or has closed an idle connection, ``False`` otherwise."""
+    """Return whether Pgpool-II has lost its server, or has closed an idle connection."""
     diagnosis = getattr(error, "diag", None)  # The errors of asyncpg have none.
     # If its connection to the server was reset, Pgpool-II calls that an ERROR, and disconnects all the same.
     return diagnosis is not None and (diagnosis.severity == "FATAL" or "pool_" in (diagnosis.source_file or ""))
@@ -139,12 +139,12 @@ def is_temporary(error: BaseException) -> bool:
 
 
 def leaves_connection_usable(error: BaseException) -> bool:
-    """Return ``True`` if the connection is known to work after this error, ``False`` otherwise."""
+    """Return whether the connection is known to work after this error."""
     return sqlstate(error) in _TRANSIENT.keys() - {IDLE_TIMEOUT, "25P04"}  # These two timeouts close it.
 
 
 def is_connection_failure(error: BaseException) -> bool:
-    """Return ``True`` if a connection could not be opened or was lost, ``False`` otherwise."""
+    """Return whether a connection could not be opened or was lost."""
     if isinstance(error, InterfaceError):  # PyMySQL raises it for each statement after the first that has failed.
         return sqlstate(error) == "08006"
     # psycopg raises an InternalError if PgBouncer adds an error of its own to that of the server.
@@ -166,7 +166,6 @@ def may_be_idle_timeout(error: BaseException) -> bool:
 
 
 def is_too_many_connections(error: BaseException) -> bool:
-    """Return ``True`` if PostgreSQL has refused a connection because it has too many, ``False`` otherwise."""
     return any(words in _message(error) for words in ("too many", "connection slots"))  # Such errors have no SQLSTATE.
 
 
@@ -176,7 +175,7 @@ def may_hide_outage(error: BaseException | None) -> bool:
 
 
 def is_lost(state: str | None) -> bool:
-    """Return ``True`` if this is the SQLSTATE of a lost connection, ``False`` otherwise.
+    """Return whether this is the SQLSTATE of a lost connection.
 
     ``None`` counts as lost too. The last statement may or may not have taken effect.
     """

@@ -175,7 +175,7 @@ def lock_like_a_claim(connection: BaseDatabaseWrapper) -> None:
 
 
 def may_create(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if this role can create partitions, ``False`` otherwise."""
+    """Return whether this role can create partitions."""
     with connection.cursor() as cursor:
         cursor.execute(_MAY_CREATE)
         return bool(cursor.fetchone()[0])

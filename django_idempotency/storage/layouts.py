@@ -35,7 +35,6 @@ _FLATTEN = (
 
 
 def is_flat(alias: str) -> bool:
-    """Return ``True`` if the project wants no partitions on this alias of PostgreSQL, ``False`` otherwise."""
     return alias in (current().FLAT_DATABASES or ()) and connections[alias].vendor == "postgresql"
 
 

@@ -84,7 +84,7 @@ class PortableStore:
         return self._insert(row)
 
     def _insert(self, row: IdempotencyKey) -> bool:
-        """Return ``False`` if another request inserted the key first, ``True`` otherwise."""
+        """Return False if another request inserted the key first."""
         try:
             with transaction.atomic(using=self.alias):
                 self._keys.bulk_create([row])  # sends no signals

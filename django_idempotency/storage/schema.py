@@ -29,7 +29,7 @@ _FORMAT_1_TABLE = "idempotency_tombstone"
 
 
 def is_missing(error: Exception) -> bool:
-    """Return ``True`` if a statement failed for lack of a table, a column or a function, ``False`` otherwise."""
+    """Return whether a statement failed for lack of a table, a column or a function."""
     return sqlstate(error) in {"42P01", "42703", "42883"} or f"{error}".startswith(("no such table", "no such column"))
 
 

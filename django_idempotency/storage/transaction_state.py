@@ -33,7 +33,7 @@ def find_last_commit() -> str | None:
 
 
 def has_lost_connection(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the server has closed the connection of the open transaction, ``False`` otherwise."""
+    """A connection on which ``close()`` was called does not count as lost."""
     if db.was_closed(connection):  # by the view itself
         return False
     status = status_of(connection)

@@ -59,7 +59,7 @@ Not whole packages: a project's own views inherit from them too, as from ``Prote
 
 
 def is_login(view: ViewInUse) -> bool:
-    """Return ``True`` if a view of a known package handles logins, passwords or tokens, ``False`` otherwise."""
+    """Return whether a view of a known package handles logins, passwords or tokens."""
     names = [view.name]
     handlers = [name for _, name, _ in find_handlers(view)]
     for base in getattr(view.cls, "__mro__", ()):

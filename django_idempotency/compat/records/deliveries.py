@@ -23,7 +23,7 @@ def contents_of_recipes(content: Content) -> Iterator[Content]:
 
 
 def is_same_delivery(request: KeyedRequest, recorded: bytes, scheme: int, rules: FingerprintRules) -> bool:
-    """Return ``True`` if a recipe has made the fingerprint of this very delivery, ``False`` otherwise."""
+    """Return whether a recipe has made the fingerprint of this very delivery."""
     if scheme == SCHEME_OF_FORMAT_1:
         return any(fingerprint_of_format_1(request.origin, each, rules) == recorded for each in request.equivalents())
     return any(fingerprint(each, rules) == recorded for each in request.equivalents())

@@ -22,10 +22,9 @@ _DOUBLE_CLICK_WAIT = 5.0
 
 
 def polls_on_double_click(policy: ResolvedPolicy) -> bool:
-    """Return ``True`` if a duplicate polls for the response to the first request, ``False`` otherwise.
+    """A browser shows a 409 instead of retrying, and discards the response to the first click.
 
-    The client of an API retries after a 409. A browser shows it, and discards the response to the first click. In
-    ATOMIC mode, each duplicate waits for a lock in the database instead.
+    In ATOMIC mode, each duplicate waits for a lock in the database instead of polling.
     """
     if policy.mode is IdempotencyMode.ATOMIC:
         return False

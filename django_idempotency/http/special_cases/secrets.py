@@ -43,7 +43,7 @@ def warn_if_secret(endpoint: str, response: RecordedResponse, claim: Claim) -> N
 
 
 def _take_sample(endpoint: str, size: int) -> bool:
-    """Count a response. Return ``True`` if it is to be searched, ``False`` otherwise.
+    """Count a response, and return whether it is to be searched.
 
     A search takes time for each byte. The gap to the next one grows likewise, so the average cost stays the same.
     """

@@ -59,7 +59,7 @@ def count_blocks(connection: BaseDatabaseWrapper) -> int:
 
 
 def within_test_case(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if the innermost open block is that of Django's ``TestCase``, ``False`` otherwise."""
+    """Only the innermost open block counts."""
     return bool(connection.atomic_blocks) and connection.atomic_blocks[-1]._from_testcase  # type: ignore[attr-defined]
 
 
@@ -153,7 +153,7 @@ def count_savepoints(connection: BaseDatabaseWrapper) -> int:
 
 
 def supports_multiple_statements(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if several statements can be sent in one ``execute()`` call, ``False`` otherwise."""
+    """Return whether one ``execute()`` call can send several statements."""
     return (
         connection.vendor == "postgresql"
         # Only cursors that bind parameters on the client have this method. Others cannot send a second statement.

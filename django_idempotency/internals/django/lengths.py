@@ -32,7 +32,7 @@ _MOST_BUFFERED = 256 * 1024
 
 
 def has_broken_off(request: HttpRequest) -> bool:
-    """Return ``True`` if an earlier read of the whole body has failed, ``False`` otherwise.
+    """Return whether an earlier read of the whole body has failed.
 
     Django's protection against CSRF swallows that error, and the body looks empty or consumed afterwards.
     """
@@ -54,7 +54,7 @@ def refuse_partial_form(request: Any) -> None:
 
 
 def is_cut_off(request: Any) -> bool:
-    """Return ``True`` if ``request.body`` has only a part of what the client wanted to send, ``False`` otherwise."""
+    """Return whether ``request.body`` has only a part of what the client wanted to send."""
     stream: Any = getattr(request, "_stream", None)
     length = read_length(request) or 0
     # A middleware that has unpacked the body may have put its length there.
@@ -69,7 +69,7 @@ def is_cut_off(request: Any) -> bool:
 
 
 def ends_early(request: HttpRequest, stream: Any) -> bool:
-    """Return ``True`` if the stream ends before the body is complete, ``False`` otherwise. This may read on in it."""
+    """Return whether the stream ends before the body is complete. This may read on in it."""
     if isinstance(request, ASGIRequest) and type(stream) is SpooledTemporaryFile:  # Django has received all there is.
         return measure(stream) < find_least_length(request, stream)
     # Not to its end: an upload handler may have refused the rest, which can be huge.
@@ -87,7 +87,7 @@ def measure(file: Any) -> int:
 
 
 def _is_short_so_far(request: HttpRequest, stream: Any) -> bool:
-    """Return ``True`` if the stream of the server has given less than a complete body, ``False`` otherwise."""
+    """Return whether the stream of the server has given less than a complete body."""
     return getattr(stream, "_pos", inf) < find_least_length(request, stream)
 
 

@@ -28,7 +28,7 @@ def parsed_form(request: HttpRequest) -> Any:
 
 
 def has_form(request: HttpRequest) -> bool:
-    """Return ``True`` if fields or files have been parsed already, ``False`` otherwise."""
+    """Return whether fields or files have been parsed already."""
     parsed = (vars(request).get(name) for name in ("_post", "_files"))
     # The REST framework keeps a raw upload in a plain dictionary.
     return any(each and isinstance(each, MultiValueDict) for each in parsed)

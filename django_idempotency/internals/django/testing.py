@@ -8,10 +8,7 @@ from django.db import connections, transaction
 
 
 def within_test_environment() -> bool:
-    """Return ``True`` if a test runner has called ``setup_test_environment``, ``False`` otherwise.
-
-    Its only public trace is ``mail.outbox``, which a server with the locmem backend has too.
-    """
+    """The only public trace of ``setup_test_environment`` is ``mail.outbox``, which the locmem backend sets too."""
     utilities = sys.modules.get("django.test.utils")
     return utilities is not None and hasattr(utilities._TestState, "saved_data")
 
@@ -24,7 +21,7 @@ def atomic_of_test_case(alias: str) -> transaction.Atomic:
 
 
 def is_capturing_queries() -> bool:
-    """Return ``True`` inside ``assertNumQueries`` and its relatives, ``False`` otherwise."""
+    """Queries are captured inside ``assertNumQueries`` and its relatives."""
     return any(connection.force_debug_cursor for connection in connections.all(initialized_only=True))
 
 
