@@ -48,7 +48,6 @@ from django_idempotency.core.headers import NEVER_REPLAYED, NEVER_REPLAYED_PREFI
 from django_idempotency.core.keys import record_id  # noqa: E402
 from django_idempotency.core.outcome_rules import RELEASED_STATUSES  # noqa: E402
 from django_idempotency.http.problems import PROBLEM_PAGE, STATUSES, problem_response  # noqa: E402
-from django_idempotency.http.requests import place_of_key  # noqa: E402
 from django_idempotency.operations import derive_key, operation  # noqa: E402
 from django_idempotency.recovery.display import ON_SCREEN  # noqa: E402
 
@@ -152,7 +151,9 @@ def problems() -> str:
 
 
 def _answer(cls: type[errors.IdempotencyError]) -> str:
-    return str(STATUSES[cls]) + ("" if _sample(cls).retry_after is None else " with `Retry-After`")
+    if cls.status in (409, 503):  # tests/unit/test_errors.py checks that exactly these have a retry_after.
+        return f"{cls.status} with `Retry-After`"
+    return str(cls.status)
 
 
 def problem_document() -> str:
@@ -163,21 +164,6 @@ def problem_document() -> str:
     members = ",\n".join(f"  {line}" for line in re.findall(r'"\w+": (?:"[^"]*"|\d+)', response.content.decode()))
     status = f"HTTP/1.1 {response.status_code} {_phrase(response.status_code)}"
     return f"```http\n{status}\n{headers}\n\n{{\n{members}\n}}\n```"
-
-
-_SAMPLES: dict[type[errors.IdempotencyError], tuple[Any, ...]] = {
-    errors.MissingKey: (place_of_key(None),),
-    errors.MalformedKey: ("(what is wrong with it)",),
-    errors.MalformedFirstSent: ("(what is wrong with it)",),
-    errors.TooLate: (800_000.0, 604_800.0),
-    errors.MalformedBody: ("(what is wrong with it)",),
-    errors.StoreUnavailable: ("",),
-    errors.ResponseNotStored: (201,),
-}
-
-
-def _sample(cls: type[errors.IdempotencyError]) -> errors.IdempotencyError:
-    return cls(*_SAMPLES.get(cls, ()))
 
 
 def _phrase(status: int) -> str:

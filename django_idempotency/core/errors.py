@@ -1,8 +1,4 @@
-"""The errors that a keyed request can end with.
-
-They carry data and know nothing of HTTP: ``http.problems`` has the status of each. They travel through Celery and
-multiprocessing, so each can be pickled.
-"""
+"""The errors that a keyed request can end with. Each can be pickled, to travel through Celery and multiprocessing."""
 
 from __future__ import annotations
 
@@ -11,10 +7,17 @@ from types import MappingProxyType
 from uuid import UUID
 
 from .causes import Cause
+from .request_outcomes import RequestOutcome
 
 
 class IdempotencyError(Exception):
     """The base class of all refusals, such as of a key that is in use."""
+
+    status: int
+    """400, 409 and 422 are from draft-ietf-httpapi-idempotency-key-header, section 2.7. The others follow RFC 9110."""
+
+    outcome: RequestOutcome
+    """What the request is counted as. A subclass that does not declare its own adds no count."""
 
     slug = "error"
     """The name of the problem. It never changes, since clients branch on it."""
@@ -71,6 +74,8 @@ class _Retryable(IdempotencyError):
 
 
 class MissingKey(IdempotencyError):
+    status = 400
+    outcome = RequestOutcome.MISSING_KEY
     slug = "missing-key"
     title = "This endpoint requires an idempotency key"
 
@@ -81,48 +86,44 @@ class MissingKey(IdempotencyError):
 
 
 class MalformedKey(_Malformed):
+    status = 400
+    outcome = RequestOutcome.MALFORMED_KEY
     slug = "malformed-key"
     title = "The idempotency key is malformed"
 
 
 class MalformedFirstSent(_Malformed):
+    status = 400
+    outcome = RequestOutcome.MALFORMED_KEY
     slug = "malformed-first-sent"
     title = "The time at which the request was first sent is malformed"
 
 
-class TooLate(IdempotencyError):
-    """The key has no record, and an earlier record may be gone, so the request could run a second time."""
-
-    slug = "too-late"
-    title = "This request was first sent too long ago"
-    detail = (
-        "Nothing was executed. Keys are kept for the time in retention_seconds, so the outcome of an earlier attempt "
-        "may be forgotten. Find it out by other means, and send a new intent with a new key."
-    )
-
-    def __init__(self, age: float, retention: float) -> None:
-        super().__init__(age, retention)
-        self.members = {"age_seconds": round(age), "retention_seconds": round(retention)}
-
-
 class MalformedBody(_Malformed):
+    status = 400
+    outcome = RequestOutcome.REFUSED
     slug = "malformed-body"
     title = "The request body cannot be compared with a retry"
 
 
 class AnonymousScope(IdempotencyError):
+    status = 403
+    outcome = RequestOutcome.REFUSED
     slug = "anonymous-scope"
     title = "An idempotency key must belong to a caller"
     detail = "The caller is not authenticated or has no id, and this endpoint has no other scope for keys."
 
 
 class InvalidSignature(IdempotencyError):
+    status = 403
+    outcome = RequestOutcome.REFUSED
     slug = "invalid-signature"
     title = "The signature of this request is missing, wrong or too old"
     detail = "Nothing was executed. Sign the exact bytes of the body with the secret of this endpoint."
 
 
 class MethodNotAllowed(IdempotencyError):
+    status = 405
     slug = "method-not-allowed"
     title = "This endpoint does not take requests with this method"
     detail = "Nothing was executed. Use a method that the Allow header names."
@@ -132,21 +133,17 @@ class MethodNotAllowed(IdempotencyError):
         self.allowed = allowed
 
 
-class KeyReused(IdempotencyError):
-    """The key has a record of a request with other content, or of a call with other arguments."""
-
-    slug = "key-reused"
-    title = "This idempotency key was used for a different request"
-    detail = "The first request with this key had other content. Send a new key for a new intent."
-
-
 class InProgress(_Retryable):
+    status = 409
+    outcome = RequestOutcome.CONFLICT
     slug = "in-progress"
     title = "A request with this idempotency key is still running"
     detail = "Repeat the same request with the same key after the time in Retry-After."
 
 
 class Held(_Retryable):
+    status = 409
+    outcome = RequestOutcome.CONFLICT
     slug = "held"
     title = "It is not known yet whether the first request with this key took effect"
     detail = "The server is finding out. Repeat the same request later with the same key, not with a new one."
@@ -159,14 +156,76 @@ class Held(_Retryable):
 class LeaseLost(_Retryable):
     """This attempt no longer owns the key, so it cannot commit."""
 
+    status = 409
+    outcome = RequestOutcome.FENCED
     slug = "lease-lost"
     title = "Another attempt took over this idempotency key"
     detail = "Nothing of this attempt was kept. Repeat the request with the same key to get the outcome."
 
 
+class ResponseNotStored(IdempotencyError):
+    """The request was executed, and its response was too large or too secret to record."""
+
+    status = 410  # Not 409, which clients that look at nothing but the status repeat: waiting does not help.
+    slug = "response-not-stored"
+    title = "This request was executed; its response was not kept"
+    detail = (
+        "The first request with this key was executed, and is not executed again. Its status is in original_status. "
+        "Read the rest of its result by other means."
+    )
+
+    def __init__(self, original_status: int, headers: Sequence[tuple[str, str]] = ()) -> None:
+        super().__init__(original_status, headers)
+        self.original_status = original_status
+        self.headers = tuple(headers)
+        self.members = {"original_status": original_status}
+
+
+class TooLate(IdempotencyError):
+    """The key has no record, and an earlier record may be gone, so the request could run a second time."""
+
+    status = 410
+    outcome = RequestOutcome.LATE
+    slug = "too-late"
+    title = "This request was first sent too long ago"
+    detail = (
+        "Nothing was executed. Keys are kept for the time in retention_seconds, so the outcome of an earlier attempt "
+        "may be forgotten. Find it out by other means, and send a new intent with a new key."
+    )
+
+    def __init__(self, age: float, retention: float) -> None:
+        super().__init__(age, retention)
+        self.members = {"age_seconds": round(age), "retention_seconds": round(retention)}
+
+
+class KeyReused(IdempotencyError):
+    """The key has a record of a request with other content, or of a call with other arguments."""
+
+    status = 422
+    outcome = RequestOutcome.MISMATCH
+    slug = "key-reused"
+    title = "This idempotency key was used for a different request"
+    detail = "The first request with this key had other content. Send a new key for a new intent."
+
+
+class BrokenTransaction(IdempotencyError):
+    """The view returned a response, and its transaction could no longer commit."""
+
+    status = 500
+    slug = "broken-transaction"
+    title = "The request failed and left nothing behind"
+    detail = "The server met an error inside its database transaction. Nothing was kept."
+
+    def __str__(self) -> str:
+        """With the cause, which no client gets."""
+        return ". ".join(map(str, (self.title, *self.args)))
+
+
 class StoreUnavailable(_Retryable):
     """The key cannot be looked up or recorded, so nothing may run. ``reason`` is for the log, not for the client."""
 
+    status = 503
+    outcome = RequestOutcome.UNAVAILABLE
     slug = "store-unavailable"
     title = "Idempotency keys cannot be recorded at the moment"
     detail = "Nothing was executed. Repeat the request with the same key after the time in Retry-After."
@@ -183,31 +242,18 @@ class StoreUnavailable(_Retryable):
 class OutcomeUnknown(_Retryable):
     """The attempt may have had its effect. Only a retry with the same key is safe."""
 
+    status = 503
+    outcome = RequestOutcome.UNAVAILABLE
     slug = "outcome-unknown"
     title = "It is not known whether this request took effect"
     detail = "Repeat the request with the same key: it will not be executed a second time."
 
 
-class ResponseNotStored(IdempotencyError):
-    """The request was executed, and its response was too large or too secret to record."""
-
-    slug = "response-not-stored"
-    title = "This request was executed; its response was not kept"
-    detail = (
-        "The first request with this key was executed, and is not executed again. Its status is in original_status. "
-        "Read the rest of its result by other means."
-    )
-
-    def __init__(self, original_status: int, headers: Sequence[tuple[str, str]] = ()) -> None:
-        super().__init__(original_status, headers)
-        self.original_status = original_status
-        self.headers = tuple(headers)
-        self.members = {"original_status": original_status}
-
-
 class TransactionConflict(_Retryable):
     """The database rolled back the transaction of the view: a deadlock, a serialization failure or a time-out."""
 
+    status = 503
+    outcome = RequestOutcome.UNAVAILABLE
     slug = "transaction-conflict"
     title = "The database rolled this request back"
     detail = "Nothing was kept. Repeat the request with the same key."
@@ -216,6 +262,8 @@ class TransactionConflict(_Retryable):
 class SilentTooLong(TransactionConflict):
     """The work went without a statement for longer than this package allows. A retry would end in the same way."""
 
+    status = 500
+    outcome = RequestOutcome.UNAVAILABLE
     slug = "silent-too-long"
     title = "The request took longer than the server allows"
     detail = "This attempt was rolled back. Repeat it only when the server allows more time, and with the same key."
@@ -229,18 +277,6 @@ class SilentTooLong(TransactionConflict):
 
     def __str__(self) -> str:
         return f"The work was rolled back: {self.reason}"
-
-
-class BrokenTransaction(IdempotencyError):
-    """The view returned a response, and its transaction could no longer commit."""
-
-    slug = "broken-transaction"
-    title = "The request failed and left nothing behind"
-    detail = "The server met an error inside its database transaction. Nothing was kept."
-
-    def __str__(self) -> str:
-        """With the cause, which no client gets."""
-        return ". ".join(map(str, (self.title, *self.args)))
 
 
 def fails_whole_request(error: BaseException | None) -> bool:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import Enum
 
-from . import errors
-
 ENDPOINT_LENGTH = 255
 """Longer names of endpoints are cut off."""
 
@@ -92,25 +90,7 @@ class RequestOutcome(str, Enum):
     """A sweep began. The alias of the database is in the place of the endpoint."""
 
 
-_REFUSALS: dict[type[BaseException], RequestOutcome] = {
-    errors.InProgress: RequestOutcome.CONFLICT,
-    errors.Held: RequestOutcome.CONFLICT,
-    errors.KeyReused: RequestOutcome.MISMATCH,
-    errors.MissingKey: RequestOutcome.MISSING_KEY,
-    errors.MalformedKey: RequestOutcome.MALFORMED_KEY,
-    errors.MalformedFirstSent: RequestOutcome.MALFORMED_KEY,
-    errors.TooLate: RequestOutcome.LATE,
-    errors.AnonymousScope: RequestOutcome.REFUSED,
-    errors.InvalidSignature: RequestOutcome.REFUSED,
-    errors.MalformedBody: RequestOutcome.REFUSED,
-    errors.LeaseLost: RequestOutcome.FENCED,
-    errors.StoreUnavailable: RequestOutcome.UNAVAILABLE,
-    errors.TransactionConflict: RequestOutcome.UNAVAILABLE,
-    errors.SilentTooLong: RequestOutcome.UNAVAILABLE,
-    errors.OutcomeUnknown: RequestOutcome.UNAVAILABLE,
-}
-
-
 def outcome_of(error: BaseException) -> RequestOutcome | None:
     """Return the outcome of a request that ended in ``error``. None for an error of the project."""
-    return _REFUSALS.get(type(error))
+    declared = vars(type(error)).get("outcome")
+    return declared if isinstance(declared, RequestOutcome) else None

@@ -167,6 +167,6 @@ def _find_refusals(policy: ResolvedPolicy) -> dict[int, list[type[errors.Idempot
     }
     found: dict[int, list[type[errors.IdempotencyError]]] = {}
     for error, status in STATUSES.items():
-        if status in (400, 403, 409, 410, 422, 503) and not left_out.get(error):
+        if status not in (405, 500) and not left_out.get(error):
             found.setdefault(status, []).append(error)
     return found

@@ -1,4 +1,4 @@
-"""Turn errors into RFC 9457 problem documents. No other module knows their status codes."""
+"""Turn errors into RFC 9457 problem documents."""
 
 from __future__ import annotations
 
@@ -19,28 +19,8 @@ from ..keys import from_form
 
 logger = logging.getLogger("django_idempotency")
 
-STATUSES: dict[type[errors.IdempotencyError], int] = {
-    errors.MissingKey: 400,
-    errors.MalformedKey: 400,
-    errors.MalformedFirstSent: 400,
-    errors.MalformedBody: 400,
-    errors.AnonymousScope: 403,
-    errors.InvalidSignature: 403,
-    errors.MethodNotAllowed: 405,
-    errors.InProgress: 409,
-    errors.Held: 409,
-    errors.LeaseLost: 409,
-    # Not 409, which clients that look at nothing but the status repeat: waiting does not help.
-    errors.ResponseNotStored: 410,
-    errors.TooLate: 410,
-    errors.KeyReused: 422,
-    errors.BrokenTransaction: 500,
-    errors.SilentTooLong: 500,
-    errors.StoreUnavailable: 503,
-    errors.OutcomeUnknown: 503,
-    errors.TransactionConflict: 503,
-}
-"""400, 409 and 422 are from draft-ietf-httpapi-idempotency-key-header, section 2.7. The others follow RFC 9110."""
+STATUSES = {error: error.status for error in vars(errors).values() if hasattr(error, "status")}
+"""The refusals of this package. The OpenAPI schema and the manual list those of one status in this order."""
 
 PROBLEM_PAGE = "django_idempotency/problems.html"
 """The static file that ``type`` leads to. ``docs/write.py`` makes it from ``docs/reference/problems.md``."""

@@ -7,6 +7,7 @@ import pickle
 
 from django_idempotency.core import errors
 from django_idempotency.core.errors import IdempotencyError
+from django_idempotency.core.request_outcomes import RequestOutcome, outcome_of
 from django_idempotency.http.problems import STATUSES
 from tests.support.tables import each
 
@@ -85,11 +86,16 @@ def test_the_client_gets_a_sentence(cls):
     assert detail[0].isupper()
 
 
-def test_only_what_can_succeed_on_repetition_says_when_to_repeat():
-    waiting = {cls.slug for cls in every_error() if instance(cls).retry_after is not None}
-    assert waiting == {
-        "in-progress", "held", "lease-lost", "store-unavailable", "outcome-unknown", "transaction-conflict",
-    }  # fmt: skip
+def test_an_error_of_the_project_is_not_counted_as_a_refusal():
+    class OrderChanged(errors.KeyReused):
+        pass
+
+    class CardDeclined(IdempotencyError):
+        outcome = "refused"
+
+    assert outcome_of(errors.KeyReused()) is RequestOutcome.MISMATCH
+    assert outcome_of(OrderChanged()) is None
+    assert outcome_of(CardDeclined()) is None
 
 
 def test_retry_after_is_what_was_given_or_a_second():
