@@ -28,7 +28,6 @@ from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view, requests
 from django_idempotency.scopes import GENERIC, by_credential
 from tests.support.multipart import multipart
-from tests.support.tables import each
 
 from .site import KEY, Handling, assert_replays, problem
 from .table import answers
@@ -115,18 +114,19 @@ ROUTES = [
 ]
 
 
-@each(("way", "route"), product([viewset, function], ROUTES))
-def test_whatever_the_url_says_counts(site, settings, way, route):
-    settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.TakesTenant"]
-    settings.FORCE_SCRIPT_NAME = "/api"
-    handler = Handling(answers())
-    view = way(handler, {}, route.__name__)
-    # Handlers here take what is named alone.
-    site.urlpatterns[:] = [route(lambda request, *args, **kwargs: view(request, **kwargs))]
-    first = site.send(to="/accounts/1/refund/")
-    assert problem(site.send(to="/accounts/2/refund/")) == "key-reused"
-    assert_replays(site.send(to="/accounts/1/refund/"), first)
-    assert handler.entered == 1
+def test_whatever_the_url_says_counts(site, settings, subtests):
+    for way, route in product([viewset, function], ROUTES):
+        with subtests.test(way=way, route=route):
+            settings.MIDDLEWARE = [*settings.MIDDLEWARE, f"{__name__}.TakesTenant"]
+            settings.FORCE_SCRIPT_NAME = "/api"
+            handler = Handling(answers())
+            view = way(handler, {}, route.__name__)
+            # Handlers here take what is named alone.
+            site.urlpatterns[:] = [route(lambda request, *args, view=view, **kwargs: view(request, **kwargs))]
+            first = site.send(to="/accounts/1/refund/")
+            assert problem(site.send(to="/accounts/2/refund/")) == "key-reused"
+            assert_replays(site.send(to="/accounts/1/refund/"), first)
+            assert handler.entered == 1
 
 
 @pytest.mark.wide
@@ -248,28 +248,30 @@ def by_client(request):
     return f"client:{request.headers.get('X-Client')}"
 
 
-@each("scope", [*GENERIC, by_client])
-def test_strangers_share_no_keys_if_the_project_has_a_user_for_them(site, settings, scope):
-    settings.IDEMPOTENCY = {"SCOPE": scope}
-    settings.REST_FRAMEWORK = {"UNAUTHENTICATED_USER": f"{__name__}.Guest"}
-    site.add(viewset(Handling(answers()), {}))
-    assert problem(site.send(user=None)) == "anonymous-scope"
-    assert site.send(user="ann").status_code == 201
+def test_strangers_share_no_keys_if_the_project_has_a_user_for_them(site, settings, subtests):
+    for scope in [*GENERIC, by_client]:
+        with subtests.test(scope=scope):
+            settings.IDEMPOTENCY = {"SCOPE": scope}
+            settings.REST_FRAMEWORK = {"UNAUTHENTICATED_USER": f"{__name__}.Guest"}
+            site.add(viewset(Handling(answers()), {}))
+            assert problem(site.send(user=None)) == "anonymous-scope"
+            assert site.send(user="ann").status_code == 201
 
 
-@each(("scope", "status"), [(None, 201), (by_credential, 403)])
-def test_a_user_that_the_view_has_set_is_not_replaced(site, settings, scope, status):
+def test_a_user_that_the_view_has_set_is_not_replaced(site, settings, subtests):
     """The REST framework would authenticate if anybody asked for the credential. So that is unknown."""
-    settings.REST_FRAMEWORK = {"UNAUTHENTICATED_USER": f"{__name__}.Guest"}
+    for scope, status in [(None, 201), (by_credential, 403)]:
+        with subtests.test(scope=scope, status=status):
+            settings.REST_FRAMEWORK = {"UNAUTHENTICATED_USER": f"{__name__}.Guest"}
 
-    def find_user(view, request):
-        request.user = User(pk=700, username="carol")
+            def find_user(view, request):
+                request.user = User(pk=700, username="carol")
 
-    handler = Handling(answers())
-    site.begin_again()
-    site.add(viewset(handler, {"scope": scope}, authentication_classes=(), perform_authentication=find_user))
-    assert site.send().status_code == status
-    assert [call.request.user.username for call in handler.calls] == ["carol"] * (status == 201)
+            handler = Handling(answers())
+            site.begin_again()
+            site.add(viewset(handler, {"scope": scope}, authentication_classes=(), perform_authentication=find_user))
+            assert site.send().status_code == status
+            assert [call.request.user.username for call in handler.calls] == ["carol"] * (status == 201)
 
 
 def test_an_api_key_that_a_permission_sets_counts_if_the_authentication_is_lazy(site):
@@ -299,7 +301,7 @@ def test_a_user_that_a_permission_sets_is_no_stranger(site, settings):
 
 
 @pytest.mark.full
-@each("scope", ["client:{client}", "client_{client}", "client:{empty}", "user:{user}"])
+@pytest.mark.parametrize("scope", ["client:{client}", "client_{client}", "client:{empty}", "user:{user}"])
 def test_strangers_share_no_keys_if_the_scope_finds_no_name_for_them(site, scope):
     def by_name(request):
         return scope.format(client=request.headers.get("X-Client"), empty="", user=request.user)

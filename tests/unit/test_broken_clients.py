@@ -6,10 +6,9 @@ import pytest
 
 from django_idempotency.monitoring import broken_clients
 from django_idempotency.monitoring.broken_clients import Sign, find_signs
-from tests.support.tables import each
 
 
-@each(("repeats", "records", "said"), [(4, 4, False), (5, 5, True), (5, 251, False), (5, 250, True)])
+@pytest.mark.parametrize(("repeats", "records", "said"), [(4, 4, False), (5, 5, True), (5, 251, False), (5, 250, True)])
 def test_a_new_key_for_each_attempt_is_reported(
     monkeypatch: pytest.MonkeyPatch, repeats: int, records: int, said: bool
 ) -> None:

@@ -12,16 +12,14 @@ from hypothesis import given, strategies as st
 
 from django_idempotency.core.canonical import canonical_json, canonicalize, parse_exactly
 from tests.support.json_texts import text_or_none, write_json
-from tests.support.tables import each
 
 
 def canonical(text: str | bytes) -> bytes:
     return canonicalize(text if isinstance(text, bytes) else text.encode())
 
 
-@each(
-    "spellings",
-    [
+def test_spellings_of_one_value_are_one_text(subtests):
+    cases = [
         ["0", "-0"],
         ["1.0", "1.00", "1e0", "1E0", "1e+0", "10e-1", "0.1e1"],
         ["0.0", "0e0", "0.000", "0e99"],
@@ -32,15 +30,14 @@ def canonical(text: str | bytes) -> bytes:
         ["0.30000000000000004", "3.0000000000000004e-1"],
         ['"\\u0061\\/\\u00e9"', '"a/é"'],
         ['{"a":[1,{}],"b":null}', ' {"b": null,\n"a": [1, {}]}'],
-    ],
-)
-def test_spellings_of_one_value_are_one_text(spellings):
-    assert len({canonical(spelling) for spelling in spellings}) == 1
+    ]
+    for spellings in cases:
+        with subtests.test(spellings=spellings):
+            assert len({canonical(spelling) for spelling in spellings}) == 1
 
 
-@each(
-    ("one", "other"),
-    [
+def test_values_that_a_view_can_tell_apart_stay_apart(subtests):
+    cases = [
         ("9007199254740992", "9007199254740993"),
         ("0.1", "0.100000000000000000001"),
         ("0." + "1" * 5000, "0." + "1" * 4999 + "2"),
@@ -58,10 +55,10 @@ def test_spellings_of_one_value_are_one_text(spellings):
         ("[1,2]", "[2,1]"),
         ('"\\ud800"', '"\\ud801"'),
         ('"\\ud800"', '"\\\\ud800"'),
-    ],
-)
-def test_values_that_a_view_can_tell_apart_stay_apart(one, other):
-    assert canonical(one) != canonical(other)
+    ]
+    for one, other in cases:
+        with subtests.test(one=one, other=other):
+            assert canonical(one) != canonical(other)
 
 
 @pytest.mark.parametrize(

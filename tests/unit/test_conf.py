@@ -15,7 +15,6 @@ from django.test import override_settings
 from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.conf import SETTINGS, current, problems
 from django_idempotency.core.policy import ResolvedPolicy
-from tests.support.tables import each
 
 DAY = timedelta(days=1)
 
@@ -64,9 +63,8 @@ def test_a_project_without_the_setting_has_the_defaults(settings):
     assert {name: getattr(current(), name) for name in expected} == expected
 
 
-@each(
-    ("name", "hint"),
-    [
+def test_an_unknown_key_is_answered_with_the_nearest_name(configure, subtests):
+    cases = [
         ("RETENSION", "Did you mean 'RETENTION'?"),
         ("retention", "Did you mean 'RETENTION'?"),
         ("MAXWAIT", "Did you mean 'MAX_WAIT'?"),
@@ -74,20 +72,19 @@ def test_a_project_without_the_setting_has_the_defaults(settings):
         ("DATABASE", "Did you mean 'DATABASES'?"),
         ("ZZZ", "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
         (5, "Known: ADMIN_DATABASES, ALLOW_ANONYMOUS, BODY_CODEC, COUNTS, "),
-    ],
-)
-def test_an_unknown_key_is_answered_with_the_nearest_name(configure, name, hint):
-    configure({name: 1})
-    ((message, found_hint),) = problems()
-    assert repr(name) in message
-    assert found_hint.startswith(hint)
-    with pytest.raises(ImproperlyConfigured, match="unknown key"):
-        _ = current().REQUIRED
+    ]
+    for name, hint in cases:
+        with subtests.test(name=name, hint=hint):
+            configure({name: 1})
+            ((message, found_hint),) = problems()
+            assert repr(name) in message
+            assert found_hint.startswith(hint)
+            with pytest.raises(ImproperlyConfigured, match="unknown key"):
+                _ = current().REQUIRED
 
 
-@each(
-    ("name", "value", "message"),
-    [
+def test_a_wrong_value_is_named_and_no_setting_can_be_read(configure, subtests):
+    cases = [
         ("REQUIRED", "perhaps", "must be True or False"),
         ("REQUIRED", None, "must be True or False"),
         ("LEASE", "soon", "must be a timedelta"),
@@ -104,16 +101,16 @@ def test_an_unknown_key_is_answered_with_the_nearest_name(configure, name, hint)
         ("PROBLEM_BASE_URI", "", "non-empty"),
         ("RENEWAL_CAP", "1M", "must be a timedelta"),
         ("FAILPOINTS_ENABLED", "", "must be True or False"),
-    ],
-)
-def test_a_wrong_value_is_named_and_no_setting_can_be_read(configure, name, value, message):
-    configure({name: value})
-    ((found, hint),) = problems()
-    assert found.startswith(f"IDEMPOTENCY['{name}']")
-    assert message in found
-    assert hint == SETTINGS[name].help
-    with pytest.raises(ImproperlyConfigured, match="IDEMPOTENCY"):
-        _ = current().REQUIRED
+    ]
+    for name, value, message in cases:
+        with subtests.test(name=name, value=value, message=message):
+            configure({name: value})
+            ((found, hint),) = problems()
+            assert found.startswith(f"IDEMPOTENCY['{name}']")
+            assert message in found
+            assert hint == SETTINGS[name].help
+            with pytest.raises(ImproperlyConfigured, match="IDEMPOTENCY"):
+                _ = current().REQUIRED
 
 
 def test_all_faults_are_told_at_once(configure):
@@ -121,14 +118,14 @@ def test_all_faults_are_told_at_once(configure):
     assert len(problems()) == 3
 
 
-@each("name", ["SCOPE", "REPLAY_HEADERS", "USING", "BODY_CODEC"])
+@pytest.mark.parametrize("name", ["SCOPE", "REPLAY_HEADERS", "USING", "BODY_CODEC"])
 def test_none_is_a_value_where_it_is_the_default(configure, name):
     configure({name: None})
     assert problems() == []
     assert getattr(current(), name) is None
 
 
-@each("value", [None, [], "LEASE", ("LEASE",)])
+@pytest.mark.parametrize("value", [None, [], "LEASE", ("LEASE",)])
 def test_anything_but_a_dictionary_is_refused(configure, value):
     configure(value)
     assert messages() == ["IDEMPOTENCY must be a dictionary."]
@@ -136,7 +133,7 @@ def test_anything_but_a_dictionary_is_refused(configure, value):
         current()
 
 
-@each(
+@pytest.mark.parametrize(
     "configured",
     [
         {"RETENTION": 8 * DAY},

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.derivation import derive_key
-from tests.support.tables import each
 
 VECTORS = json.loads(Path(__file__).with_name("vectors").joinpath("derived_keys.json").read_text(encoding="utf-8"))
 
@@ -30,12 +29,14 @@ def from_the_description(scope, key, step):
     return digest.hex(), "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
 
-@each("vector", VECTORS)
-def test_keys_that_were_once_sent_are_still_derived(vector):
-    parts = vector["scope"], vector["key"], vector["step"]
-    assert derive_key(*parts) == vector["uuid"]
-    assert derive_key(*parts, hexadecimal=True) == vector["hexadecimal"]
-    assert (uuid.UUID(vector["uuid"]).version, uuid.UUID(vector["uuid"]).variant) == (8, uuid.RFC_4122)
+def test_keys_that_were_once_sent_are_still_derived(subtests):
+    assert VECTORS
+    for vector in VECTORS:
+        with subtests.test(vector=vector):
+            parts = vector["scope"], vector["key"], vector["step"]
+            assert derive_key(*parts) == vector["uuid"]
+            assert derive_key(*parts, hexadecimal=True) == vector["hexadecimal"]
+            assert (uuid.UUID(vector["uuid"]).version, uuid.UUID(vector["uuid"]).variant) == (8, uuid.RFC_4122)
 
 
 @pytest.mark.full
@@ -46,7 +47,7 @@ def test_the_description_is_enough_to_derive_them_elsewhere(scope, key, step):
     assert derive_key(scope, key, step, hexadecimal=True) == hexadecimal
 
 
-@each("empty", ["scope", "key", "step"])
+@pytest.mark.parametrize("empty", ["scope", "key", "step"])
 def test_an_empty_part_is_refused_by_name(empty):
     parts = {"scope": "a", "key": "b", "step": "c"} | {empty: ""}
     with pytest.raises(ValueError, match=f"needs a {empty} that is not empty"):

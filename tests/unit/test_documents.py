@@ -14,7 +14,6 @@ from django.utils.safestring import mark_safe
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.values.documents import NotStorable, as_document, sorted_by_name
-from tests.support.tables import each
 
 
 class Colour(str, Enum):
@@ -41,27 +40,25 @@ def test_the_copy_is_a_copy():
     assert document == {"list": [{"a": 1}]}
 
 
-@each(
-    ("value", "plain"),
-    [
+def test_relatives_of_json_become_json(subtests):
+    cases = [
         ((1, (2,)), [1, [2]]),
         (Colour.RED, "red"),
         (Size.SMALL, 1),
         (Weight(2.5), 2.5),
         (mark_safe("<b>"), "<b>"),
         ({Colour.RED: 1}, {"red": 1}),
-    ],
-)
-def test_relatives_of_json_become_json(value, plain):
-    document = as_document(value, "it")
-    assert document == plain
-    assert type(document) is type(plain)
-    assert not isinstance(document, dict) or all(type(name) is str for name in document)
+    ]
+    for value, plain in cases:
+        with subtests.test(value=value, plain=plain):
+            document = as_document(value, "it")
+            assert document == plain
+            assert type(document) is type(plain)
+            assert not isinstance(document, dict) or all(type(name) is str for name in document)
 
 
-@each(
-    ("value", "kept"),
-    [
+def test_numbers_take_the_form_that_they_are_read_back_in(subtests):
+    cases = [
         (1.0, 1.0),
         (-0.0, 0.0),
         (1e-320, 1e-320),
@@ -73,17 +70,16 @@ def test_relatives_of_json_become_json(value, plain):
         (1.7976931348623157e308, 17976931348623157 * 10**292),
         (2**64, 2**64),
         (-(10**3900), -(10**3900)),
-    ],
-)
-def test_numbers_take_the_form_that_they_are_read_back_in(value, kept):
-    document = as_document(value, "it")
-    assert (type(document), str(document)) == (type(kept), str(kept))
-    assert float(document) == value if isinstance(value, float) else document == value
+    ]
+    for value, kept in cases:
+        with subtests.test(value=value, kept=kept):
+            document = as_document(value, "it")
+            assert (type(document), str(document)) == (type(kept), str(kept))
+            assert float(document) == value if isinstance(value, float) else document == value
 
 
-@each(
-    ("value", "message"),
-    [
+def test_what_would_not_come_back_is_refused_with_its_path(subtests):
+    cases = [
         ({"sent": [date(2026, 12, 1)]}, r"it\.sent\[0\] is a date, which is not JSON: convert it"),
         ({"price": Decimal("1.10")}, r"it\.price is a Decimal"),
         ({"id": UUID(int=1)}, r"it\.id is a UUID"),
@@ -98,11 +94,10 @@ def test_numbers_take_the_form_that_they_are_read_back_in(value, kept):
         ({"a": {5: 1}}, r"it\.a has a key that is a int: JSON has only strings"),
         ({None: 1}, r"it has a key that is a NoneType"),
         ({"big": 10**5000}, r"it\.big has thousands of digits"),
-    ],
-)
-def test_what_would_not_come_back_is_refused_with_its_path(value, message):
-    with pytest.raises(NotStorable, match=f"^{message}"):
-        as_document(value, "it")
+    ]
+    for value, message in cases:
+        with subtests.test(value=value, message=message), pytest.raises(NotStorable, match=f"^{message}"):
+            as_document(value, "it")
 
 
 def test_what_is_nested_without_end_is_refused():

@@ -9,7 +9,6 @@ from django_idempotency.core import errors
 from django_idempotency.core.errors import IdempotencyError
 from django_idempotency.core.request_outcomes import RequestOutcome, outcome_of
 from django_idempotency.http.problems import STATUSES
-from tests.support.tables import each
 
 # As published: clients branch on these, so a slug or a status that changes breaks them.
 PUBLISHED = {
@@ -69,21 +68,27 @@ def test_a_client_that_looks_only_at_the_status_repeats_what_can_succeed():
     }
 
 
-@each("cls", every_error())
-def test_an_error_travels_through_pickle_with_all_it_carries(cls):
-    error = instance(cls)
-    arrived = pickle.loads(pickle.dumps(error))
-    assert type(arrived) is cls
-    assert vars(arrived) == vars(error)
-    assert arrived.args == error.args
-    assert (arrived.detail, arrived.retry_after, arrived.members) == (error.detail, error.retry_after, error.members)
+def test_an_error_travels_through_pickle_with_all_it_carries(subtests):
+    for cls in every_error():
+        with subtests.test(cls=cls):
+            error = instance(cls)
+            arrived = pickle.loads(pickle.dumps(error))
+            assert type(arrived) is cls
+            assert vars(arrived) == vars(error)
+            assert arrived.args == error.args
+            assert (arrived.detail, arrived.retry_after, arrived.members) == (
+                error.detail,
+                error.retry_after,
+                error.members,
+            )
 
 
-@each("cls", every_error())
-def test_the_client_gets_a_sentence(cls):
-    detail = instance(cls).detail
-    assert detail.endswith(".")
-    assert detail[0].isupper()
+def test_the_client_gets_a_sentence(subtests):
+    for cls in every_error():
+        with subtests.test(cls=cls):
+            detail = instance(cls).detail
+            assert detail.endswith(".")
+            assert detail[0].isupper()
 
 
 def test_an_error_of_the_project_is_not_counted_as_a_refusal():

@@ -12,7 +12,6 @@ import pytest
 from django_idempotency import failpoints
 from django_idempotency.apps import IdempotencyConfig
 from django_idempotency.failpoints import POINTS, VARIABLE, FailpointReached, arm, hit_failpoint
-from tests.support.tables import each
 
 
 @pytest.fixture(autouse=True)
@@ -30,17 +29,18 @@ def signals(monkeypatch):
     return sent
 
 
-@each("point", POINTS)
-def test_the_armed_point_alone_acts(point):
-    arm(f"{point}:raise")
-    for other in POINTS:
-        if other != point:
-            hit_failpoint(other)
-    with pytest.raises(FailpointReached, match=point):
-        hit_failpoint(point)
+def test_the_armed_point_alone_acts(subtests):
+    for point in POINTS:
+        with subtests.test(point=point):
+            arm(f"{point}:raise")
+            for other in POINTS:
+                if other != point:
+                    hit_failpoint(other)
+            with pytest.raises(FailpointReached, match=point):
+                hit_failpoint(point)
 
 
-@each(("action", "number"), [("kill", signal.SIGKILL), ("stop", signal.SIGSTOP)])
+@pytest.mark.parametrize(("action", "number"), [("kill", signal.SIGKILL), ("stop", signal.SIGSTOP)])
 def test_kill_and_stop_are_signals_to_this_process(signals, action, number):
     arm(f"after_claim:{action}")
     hit_failpoint("after_claim")
@@ -97,9 +97,8 @@ def test_wait_meets_at_a_path_and_goes_on_when_told(tmp_path):
     hit_failpoint("before_seal")  # the second to come does not wait again
 
 
-@each(
-    "specification",
-    [
+def test_a_typo_is_refused_since_it_would_pass_for_a_test_that_survived(subtests):
+    cases = [
         "after_clam:kill",
         "after_claim:kil",
         "after_claim",
@@ -107,11 +106,13 @@ def test_wait_meets_at_a_path_and_goes_on_when_told(tmp_path):
         ":kill",
         "after_claim:raise,nonsense",
         "kill",
-    ],
-)
-def test_a_typo_is_refused_since_it_would_pass_for_a_test_that_survived(specification):
-    with pytest.raises(ValueError, match=f"{VARIABLE}: .* with a point of before_claim, .* an action of kill, "):
-        arm(specification)
+    ]
+    for specification in cases:
+        with (
+            subtests.test(specification=specification),
+            pytest.raises(ValueError, match=f"{VARIABLE}: .* with a point of before_claim, .* an action of kill, "),
+        ):
+            arm(specification)
 
 
 def test_waiting_needs_a_place_to_meet():
@@ -119,7 +120,7 @@ def test_waiting_needs_a_place_to_meet():
         arm("after_claim:wait")
 
 
-@each("enabled", [False, True])
+@pytest.mark.parametrize("enabled", [False, True])
 def test_the_environment_is_obeyed_only_where_the_setting_allows(settings, monkeypatch, enabled):
     settings.IDEMPOTENCY = {"FAILPOINTS_ENABLED": enabled}
     monkeypatch.setenv(VARIABLE, "after_claim:raise")

@@ -12,7 +12,6 @@ from django_idempotency.admin.dashboard.figures import CHART, PARTITIONS, draw_b
 from django_idempotency.admin.dashboard.series import DEFAULT, RANGES, build_series
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.retention.intervals import Interval
-from tests.support.tables import each
 
 DAY = timedelta(days=1)
 NOW = datetime(2026, 11, 30, 13, 17, tzinfo=timezone.utc)
@@ -39,14 +38,13 @@ class TestBars:
                 assert left + width <= CHART[0]
                 assert height <= CHART[1]
 
-    @each("values", [[], [None], [0, 0]])
+    @pytest.mark.parametrize("values", [[], [None], [0, 0]])
     def test_without_values_nothing_is_drawn(self, values):
         assert draw_bars(values, 1) == ""
 
 
-@each(
-    ("value", "edge"),
-    [
+def test_an_edge_can_be_read(subtests):
+    cases = [
         (0, 1),
         (1, 1),
         (0.04, 0.05),
@@ -58,10 +56,10 @@ class TestBars:
         (3 * 0.1, 0.5),
         (0.2, 0.2),
         (2_000_001, 5_000_000),
-    ],
-)
-def test_an_edge_can_be_read(value, edge):
-    assert round_up(value) == pytest.approx(edge)
+    ]
+    for value, edge in cases:
+        with subtests.test(value=value, edge=edge):
+            assert round_up(value) == pytest.approx(edge)
 
 
 class TestPartitions:
@@ -75,7 +73,7 @@ class TestPartitions:
 
 
 class TestRanges:
-    @each("each", RANGES.values())
+    @pytest.mark.parametrize("each", RANGES.values())
     def test_the_last_bar_contains_the_present(self, each):
         begins = each.begins(NOW.timestamp())
         assert begins[-1] <= NOW.timestamp() < begins[-1] + each.step

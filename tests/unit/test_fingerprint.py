@@ -26,7 +26,6 @@ from django_idempotency.core.fingerprint import (
     fingerprint,
     looks_like_json,
 )
-from tests.support.tables import each
 
 EVERYTHING = FingerprintRules()
 NOTHING_SHA = hashlib.sha256(b"").hexdigest()
@@ -86,9 +85,8 @@ def test_the_form_of_a_scheme_never_changes():
 BASE = content(as_json({"amount": 5}), url_kwargs={"pk": "1"}, query="dry=1", headers=(("X-A", "1"),))
 
 
-@each(
-    "change",
-    [
+def test_each_part_counts(subtests):
+    cases = [
         {"method": "PATCH"},
         {"handler": "refund"},
         {"principal": "user:6"},
@@ -104,11 +102,11 @@ BASE = content(as_json({"amount": 5}), url_kwargs={"pk": "1"}, query="dry=1", he
         {"headers": (("X-A", ""),)},
         {"headers": (("X-A", "1"), ("X-A", "1"))},
         {"headers": ()},
-    ],
-)
-def test_each_part_counts(change):
-    changed = Content(**{name: getattr(BASE, name) for name in BASE.__dataclass_fields__} | change)
-    assert not same(BASE, changed, FingerprintRules(headers=("x-a",)))
+    ]
+    for change in cases:
+        with subtests.test(change=change):
+            changed = Content(**{name: getattr(BASE, name) for name in BASE.__dataclass_fields__} | change)
+            assert not same(BASE, changed, FingerprintRules(headers=("x-a",)))
 
 
 def test_the_case_of_a_method_is_form():
@@ -126,7 +124,7 @@ def test_content_is_frozen_when_it_is_made():
     assert request.url_kwargs == {"pk": "1"}
 
 
-@each("fields", [{"url_kwargs": {"pk": 1}}, {"body": b"{}"}, {"body": {"amount": 1}}])
+@pytest.mark.parametrize("fields", [{"url_kwargs": {"pk": 1}}, {"body": b"{}"}, {"body": {"amount": 1}}])
 def test_content_of_an_unknown_kind_is_refused(fields):
     with pytest.raises(TypeError):
         content(**fields)
@@ -135,9 +133,8 @@ def test_content_of_an_unknown_kind_is_refused(fields):
 # --- the query
 
 
-@each(
-    ("one", "other"),
-    [
+def test_queries_that_only_differ_in_form(subtests):
+    cases = [
         ("a=1&b=2", "b=2&a=1"),
         ("a=1&b=2&a=3", "a=1&a=3&b=2"),
         ("a", "a="),
@@ -146,10 +143,10 @@ def test_content_of_an_unknown_kind_is_refused(fields):
         ("q=%c3%a9", "q=%C3%A9"),
         ("q=\xc3\xa9", "q=%C3%A9"),
         ("%61=1", "a=1"),
-    ],
-)
-def test_queries_that_only_differ_in_form(one, other):
-    assert same(content(query=one), content(query=other))
+    ]
+    for one, other in cases:
+        with subtests.test(one=one, other=other):
+            assert same(content(query=one), content(query=other))
 
 
 def test_a_parameter_that_each_attempt_has_anew_can_be_left_out():
@@ -170,9 +167,8 @@ def test_queries_in_another_charset_are_compared_as_they_were_sent():
     assert not same(content(body, query="a=1&b=2"), content(body, query="a=1&&b=2"))
 
 
-@each(
-    ("one", "other"),
-    [
+def test_queries_that_a_view_can_tell_apart(subtests):
+    cases = [
         ("dry=1", ""),
         ("a=&a=b&c=", "a=&b=c&b="),
         ("a=1&a=2", "a=2&a=1"),
@@ -186,10 +182,10 @@ def test_queries_in_another_charset_are_compared_as_they_were_sent():
         ("a=%FF", "a=%EF%BF%BD"),
         ("a=%00", "a="),
         ("a=1", "A=1"),
-    ],
-)
-def test_queries_that_a_view_can_tell_apart(one, other):
-    assert not same(content(query=one), content(query=other))
+    ]
+    for one, other in cases:
+        with subtests.test(one=one, other=other):
+            assert not same(content(query=one), content(query=other))
 
 
 # --- bodies
@@ -234,7 +230,7 @@ def test_bodies_of_other_kinds_or_content_differ():
         assert seen.setdefault(fingerprint(content(body), EVERYTHING), body) is body
 
 
-@each(
+@pytest.mark.parametrize(
     ("one", "other"),
     [
         (FormBody((("a", "1"), ("b", "2"))), FormBody((("b", "2"), ("a", "1")))),
@@ -249,7 +245,7 @@ def test_bodies_that_only_differ_in_form(one, other):
     assert same(content(one), content(other))
 
 
-@each(
+@pytest.mark.parametrize(
     ("one", "other"),
     [
         (b'{"a":{"b":1,"c":[1,2]},"d":null}', b' { "d":null,\n"a":{"c":[1,2],"b":1}}'),
@@ -260,9 +256,8 @@ def test_json_that_only_differs_in_form(one, other):
     assert same_body(one, other)
 
 
-@each(
-    ("one", "other"),
-    [
+def test_json_that_a_view_can_tell_apart(subtests):
+    cases = [
         (b'{"items":[1,2]}', b'{"items":[2,1]}'),
         (b'{"amount":9007199254740992}', b'{"amount":9007199254740993}'),
         (b'{"amount":1}', b'{"amount":1.0}'),
@@ -270,10 +265,10 @@ def test_json_that_only_differs_in_form(one, other):
         (b'{"a":null}', b"{}"),
         (b'{"a":"\\ud800"}', b'{"a":"\\ud801"}'),
         (b'{"a":"e\\u0301"}', b'{"a":"\\u00e9"}'),
-    ],
-)
-def test_json_that_a_view_can_tell_apart(one, other):
-    assert not same_body(one, other)
+    ]
+    for one, other in cases:
+        with subtests.test(one=one, other=other):
+            assert not same_body(one, other)
 
 
 @pytest.mark.parametrize("raw", [b"{", b'{"a":1,"a":1}', b"\xff", b"[" * 200_000 + b"]" * 200_000])
@@ -319,9 +314,8 @@ def test_two_forms_are_one_if_each_name_has_the_same_values_in_order(one, other)
 # --- rules
 
 
-@each(
-    ("rules", "one", "other"),
-    [
+def test_what_the_rules_leave_out_makes_no_difference(subtests):
+    cases = [
         ({"exclude": ["sent_at"]}, {"amount": 5, "sent_at": 1}, {"amount": 5, "sent_at": 2}),
         ({"exclude": ["sent_at"]}, {"amount": 5, "sent_at": 1}, {"amount": 5}),
         ({"exclude": ["meta.sent_at"]}, {"meta": {"sent_at": 1, "by": 2}}, {"meta": {"by": 2}}),
@@ -346,15 +340,14 @@ def test_two_forms_are_one_if_each_name_has_the_same_values_in_order(one, other)
         ({"include": ["amount"]}, {"x": 1}, {}),
         ({"include": ["items.q"]}, {"items": [{"q": 1, "at": 1}]}, {"items": [{"q": 1, "at": 2}]}),
         ({"include": ["a", "a.b"]}, {"a": {"b": 1}, "c": 1}, {"a": {"b": 1}, "c": 2}),
-    ],
-)
-def test_what_the_rules_leave_out_makes_no_difference(rules, one, other):
-    assert same_body(one, other, **rules)
+    ]
+    for rules, one, other in cases:
+        with subtests.test(rules=rules, one=one, other=other):
+            assert same_body(one, other, **rules)
 
 
-@each(
-    ("rules", "one", "other"),
-    [
+def test_what_the_rules_keep_counts(subtests):
+    cases = [
         ({"exclude": ["sent_at"]}, {"amount": 5, "sent_at": 1}, {"amount": 6, "sent_at": 1}),
         ({"exclude": ["sent_at"]}, {"meta": {"sent_at": 1}}, {"meta": {"sent_at": 2}}),
         ({"exclude": ["meta.sent_at"]}, {"meta": {"sent_at": 1}}, {}),
@@ -375,10 +368,10 @@ def test_what_the_rules_leave_out_makes_no_difference(rules, one, other):
         ({"include": ["a.b", "a"]}, {"a": {"c": 1}}, {"a": {"c": 2}}),
         ({"include": ["amount"]}, b"1", b"2"),
         ({"include": ["amount"]}, b"[]", b"{}"),
-    ],
-)
-def test_what_the_rules_keep_counts(rules, one, other):
-    assert not same_body(one, other, **rules)
+    ]
+    for rules, one, other in cases:
+        with subtests.test(rules=rules, one=one, other=other):
+            assert not same_body(one, other, **rules)
 
 
 FORMS = [
@@ -388,7 +381,7 @@ FORMS = [
 ]
 
 
-@each("form", FORMS)
+@pytest.mark.parametrize("form", FORMS, ids=["form", "multipart", "files"])
 def test_rules_speak_of_form_fields_and_files_by_name(form):
     def differ(rules, *changed):
         base = [("amount", "5"), ("meta.at", "1"), ("meta.by", "2"), ("metal", "3")]
@@ -435,9 +428,8 @@ def test_a_header_that_no_request_sends_changes_nothing():
     assert fingerprint(content(), FingerprintRules(headers=("X-New",))) == fingerprint(content(), EVERYTHING)
 
 
-@each(
-    ("fields", "error", "message"),
-    [
+def test_wrong_rules_are_refused_when_they_are_made(subtests):
+    cases = [
         ({"include": ["a"], "exclude": ["b"]}, ValueError, "include or exclude, not both"),
         ({"exclude": "amount"}, TypeError, "exclude must be a list or tuple of names"),
         ({"headers": "X-A"}, TypeError, "headers must be a list or tuple of names"),
@@ -457,11 +449,10 @@ def test_a_header_that_no_request_sends_changes_nothing():
         ({"headers": ["X A"]}, ValueError, "not the name of a header"),
         ({"headers": ["X-A:"]}, ValueError, "not the name of a header"),
         ({"headers": ["X-A\n"]}, ValueError, "not the name of a header"),
-    ],
-)
-def test_wrong_rules_are_refused_when_they_are_made(fields, error, message):
-    with pytest.raises(error, match=message):
-        FingerprintRules(**fields)
+    ]
+    for fields, error, message in cases:
+        with subtests.test(fields=fields, error=error, message=message), pytest.raises(error, match=message):
+            FingerprintRules(**fields)
 
 
 def test_rules_are_values():

@@ -10,14 +10,12 @@ from hypothesis import given, strategies as st
 
 from django_idempotency.core.errors import MalformedFirstSent
 from django_idempotency.core.first_sent import parse_first_sent, time_of_uuid7
-from tests.support.tables import each
 
 SAME = 1659578233.0
 
 
-@each(
-    ("raw", "seconds"),
-    [
+def test_two_forms_of_a_time(subtests):
+    cases = [
         ("@1659578233", SAME),
         (" @1659578233\t", SAME),
         ("@-1", -1.0),
@@ -29,15 +27,14 @@ SAME = 1659578233.0
         ("2022-08-04T01:57:13.250Z", SAME + 0.25),
         ("2022-08-04T01:57:13.123456789Z", SAME + 0.123456789),
         ("2016-12-31T23:59:60Z", 1483228799.0),
-    ],
-)
-def test_two_forms_of_a_time(raw, seconds):
-    assert parse_first_sent(raw) == pytest.approx(seconds, abs=1e-5)
+    ]
+    for raw, seconds in cases:
+        with subtests.test(raw=raw, seconds=seconds):
+            assert parse_first_sent(raw) == pytest.approx(seconds, abs=1e-5)
 
 
-@each(
-    "raw",
-    [
+def test_anything_else_is_no_time(subtests):
+    cases = [
         "",
         "1659578233",
         "@1659578233.5",
@@ -56,11 +53,10 @@ def test_two_forms_of_a_time(raw, seconds):
         "Thu, 04 Aug 2022 01:57:13 GMT",
         "yesterday",
         "\udcff",
-    ],
-)
-def test_anything_else_is_no_time(raw):
-    with pytest.raises(MalformedFirstSent):
-        parse_first_sent(raw)
+    ]
+    for raw in cases:
+        with subtests.test(raw=raw), pytest.raises(MalformedFirstSent):
+            parse_first_sent(raw)
 
 
 @given(st.text(max_size=60))
@@ -76,9 +72,8 @@ def test_what_python_writes_is_read(seconds, minutes):
     assert parse_first_sent(moment.astimezone(zone).isoformat()) == pytest.approx(seconds, abs=1e-3)
 
 
-@each(
-    ("key", "seconds"),
-    [
+def test_the_time_in_a_key_of_version_7(subtests):
+    cases = [
         # The example of RFC 9562, appendix A.6.
         ("017F22E2-79B0-7CC3-98C4-DC0C0C07398F", 1645557742.0),
         ("017f22e279b07cc398c4dc0c0c07398f", 1645557742.0),
@@ -86,7 +81,7 @@ def test_what_python_writes_is_read(seconds, minutes):
         ("017F22E2-79B0-7CC3-18C4-DC0C0C07398F", None),
         ("order-17", None),
         ("", None),
-    ],
-)
-def test_the_time_in_a_key_of_version_7(key, seconds):
-    assert time_of_uuid7(key) == seconds
+    ]
+    for key, seconds in cases:
+        with subtests.test(key=key, seconds=seconds):
+            assert time_of_uuid7(key) == seconds

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta, timezone
 from itertools import pairwise
 
+import pytest
 from hypothesis import example, given, strategies as st
 
 from django_idempotency.retention.intervals import (
@@ -16,7 +17,6 @@ from django_idempotency.retention.intervals import (
     needed_reach,
     reach_of,
 )
-from tests.support.tables import each
 
 UTC = timezone.utc
 DAY = timedelta(days=1)
@@ -51,9 +51,8 @@ def partitions(draw, around):
     return [Interval(starts + timedelta(hours=low), starts + timedelta(hours=high)) for low, high in pairs]
 
 
-@each(
-    ("retention", "length"),
-    [
+def test_a_longer_retention_makes_longer_intervals_instead_of_more(subtests):
+    cases = [
         (timedelta(seconds=1), 1),
         (DAY, 1),
         (WEEK, 1),
@@ -64,11 +63,11 @@ def partitions(draw, around):
         (30 * DAY, 4),
         (90 * DAY, 12),
         (365 * DAY, 46),
-    ],
-)
-def test_a_longer_retention_makes_longer_intervals_instead_of_more(retention, length):
-    assert interval_length(retention) == length * DAY
-    assert len(find_missing([], at("2026-12-01"), retention)) <= 12
+    ]
+    for retention, length in cases:
+        with subtests.test(retention=retention, length=length):
+            assert interval_length(retention) == length * DAY
+            assert len(find_missing([], at("2026-12-01"), retention)) <= 12
 
 
 def test_an_empty_table_gets_partitions_from_this_day_to_the_horizon():
@@ -78,7 +77,7 @@ def test_an_empty_table_gets_partitions_from_this_day_to_the_horizon():
     assert len(planned) == 12
 
 
-@each(
+@pytest.mark.parametrize(
     ("now", "first", "last"),
     [
         ("2026-11-30T23:59:59.999999", "2026-11-30", "2026-12-11"),

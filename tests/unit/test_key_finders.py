@@ -15,7 +15,6 @@ from django_idempotency.core.errors import MalformedKey
 from django_idempotency.http.requests import place_of_key, read_key
 from django_idempotency.keys import from_body, from_form, from_header
 from tests.support.multipart import multipart
-from tests.support.tables import each
 
 
 def post(data, content_type="application/json", **extra):
@@ -30,9 +29,8 @@ def test_another_header():
         from_header("HTTP_X_GITHUB_DELIVERY")
 
 
-@each(
-    ("body", "key"),
-    [
+def test_a_member_of_a_json_document(subtests):
+    cases = [
         ({"event": {"id": "evt_1"}}, "evt_1"),
         ({"event": {"id": 5}}, "5"),
         ({"event": {"id": 'as "it", is'}}, 'as "it", is'),
@@ -40,23 +38,24 @@ def test_another_header():
         ({"event": "evt_1"}, None),
         (["evt_1"], None),
         (None, None),
-    ],
-)
-def test_a_member_of_a_json_document(body, key):
-    assert read_key(post(json.dumps(body)), from_body("event.id")) == key
+    ]
+    for body, key in cases:
+        with subtests.test(body=body, key=key):
+            assert read_key(post(json.dumps(body)), from_body("event.id")) == key
 
 
-@each("content_type", ["text/plain; charset=UTF-8", "text/json", ""])
+@pytest.mark.parametrize("content_type", ["text/plain; charset=UTF-8", "text/json", ""])
 def test_json_that_is_sent_as_something_else(content_type):
     assert read_key(post('{"id": "evt_1"}', content_type), from_body("id")) == "evt_1"
 
 
-@each("body", [b"", b"{", b"\xff", b"[" * 100_000])
-def test_a_body_that_is_no_json_has_no_key(body):
+def test_a_body_that_is_no_json_has_no_key(subtests):
     """What is wrong with it is for the view to say."""
-    request = post(body)
-    assert read_key(request, from_body("id")) is None
-    assert request.body == body
+    for body in [b"", b"{", b"\xff", b"[" * 100_000]:
+        with subtests.test(body=body):
+            request = post(body)
+            assert read_key(request, from_body("id")) is None
+            assert request.body == body
 
 
 def test_a_field_of_a_form():
@@ -100,7 +99,7 @@ def test_an_upload_that_is_sent_by_patch_is_not_read_into_memory(settings):
         tracemalloc.stop()
 
 
-@each(
+@pytest.mark.parametrize(
     ("value", "reason"), [("", "it is empty"), ("x" * 256, "too long"), ("clé", "outside"), (["a"], "neither a text")]
 )
 def test_what_is_no_key_is_told_with_its_place(value, reason):

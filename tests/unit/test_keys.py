@@ -10,7 +10,6 @@ from hypothesis import example, given, strategies as st
 
 from django_idempotency.core.errors import MalformedKey
 from django_idempotency.core.keys import MAX_FIELD_LENGTH, MAX_KEY_LENGTH, parse_key, record_id
-from tests.support.tables import each
 
 PRINTABLE = "".join(map(chr, range(0x20, 0x7F)))
 BARE = "".join(char for char in PRINTABLE if char not in ' ",;\\')
@@ -20,9 +19,8 @@ def quoted(key: str) -> str:
     return '"' + key.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-@each(
-    ("raw", "key"),
-    [
+def test_a_structured_string_is_a_key(subtests):
+    cases = [
         ('"8e03978e-40d5-43dd-bc93-6894a57f9324"', "8e03978e-40d5-43dd-bc93-6894a57f9324"),
         ('  "abc"  ', "abc"),
         ('"a b"', "a b"),
@@ -30,25 +28,27 @@ def quoted(key: str) -> str:
         ('"a,b; c"', "a,b; c"),
         (r'"say \"hi\" \\ bye"', r'say "hi" \ bye'),
         ('"abc";version=1;note="x,y"', "abc"),
-    ],
-)
-def test_a_structured_string_is_a_key(raw, key):
-    assert parse_key(raw) == key
+    ]
+    for raw, key in cases:
+        with subtests.test(raw=raw, key=key):
+            assert parse_key(raw) == key
 
 
-@each("raw", ["abc", "  abc ", "\tabc\t", '\t"abc" ', '"abc"', '"abc";a=1'])
-def test_bare_and_quoted_spellings_are_one_key(raw):
-    assert parse_key(raw) == "abc"
+def test_bare_and_quoted_spellings_are_one_key(subtests):
+    for raw in ["abc", "  abc ", "\tabc\t", '\t"abc" ', '"abc"', '"abc";a=1']:
+        with subtests.test(raw=raw):
+            assert parse_key(raw) == "abc"
 
 
-@each("raw", ["8e03978e-40d5-43dd", "123", "1.5", "?1", ":YWJj:", "@1700000000", "a=b", "'abc'", BARE])
-def test_the_bare_form_is_taken_as_it_stands(raw):
-    assert parse_key(raw) == raw
+def test_the_bare_form_is_taken_as_it_stands(subtests):
+    cases = ["8e03978e-40d5-43dd", "123", "1.5", "?1", ":YWJj:", "@1700000000", "a=b", "'abc'", BARE]
+    for raw in cases:
+        with subtests.test(raw=raw):
+            assert parse_key(raw) == raw
 
 
-@each(
-    ("raw", "reason"),
-    [
+def test_anything_else_is_refused_with_its_reason_and_the_rule(subtests):
+    cases = [
         ("", "empty"),
         (" ", "empty"),
         ("\t \t", "empty"),
@@ -82,16 +82,16 @@ def test_the_bare_form_is_taken_as_it_stands(raw):
         ("x" * (MAX_FIELD_LENGTH + 1), "too long"),
         (quoted("x" * (MAX_KEY_LENGTH + 1)), "too long"),
         (quoted('"' * (MAX_KEY_LENGTH + 1)), "too long"),
-    ],
-)
-def test_anything_else_is_refused_with_its_reason_and_the_rule(raw, reason):
-    with pytest.raises(MalformedKey) as caught:
-        parse_key(raw)
-    assert reason in caught.value.reason
-    assert "1 to 255 printable ASCII characters" in caught.value.reason
+    ]
+    for raw, reason in cases:
+        with subtests.test(raw=raw, reason=reason):
+            with pytest.raises(MalformedKey) as caught:
+                parse_key(raw)
+            assert reason in caught.value.reason
+            assert "1 to 255 printable ASCII characters" in caught.value.reason
 
 
-@each("form", [str, quoted])
+@pytest.mark.parametrize("form", [str, quoted])
 def test_the_limit_is_on_the_key_and_not_on_its_spelling(form):
     longest = "k" * MAX_KEY_LENGTH
     assert parse_key(form(longest)) == longest
@@ -105,21 +105,26 @@ def test_the_longest_key_fits_with_each_character_escaped_and_parameters():
     assert parse_key(quoted(key) + ";a=1") == key
 
 
-@each("raw", ["SECRET-2,SECRET-2", '"SECRET', "SECRET\x00", "SECRET" * 1000, '"SECRET";@'])
-def test_a_refusal_never_repeats_the_key(raw):
-    with pytest.raises(MalformedKey) as caught:
-        parse_key(raw)
-    assert "SECRET" not in caught.value.detail
-    # Nor do the errors that a report would show as its cause.
-    assert caught.value.__context__ is None
+def test_a_refusal_never_repeats_the_key(subtests):
+    for raw in ["SECRET-2,SECRET-2", '"SECRET', "SECRET\x00", "SECRET" * 1000, '"SECRET";@']:
+        with subtests.test(raw=raw):
+            with pytest.raises(MalformedKey) as caught:
+                parse_key(raw)
+            assert "SECRET" not in caught.value.detail
+            # Nor do the errors that a report would show as its cause.
+            assert caught.value.__context__ is None
 
 
-@each("text", ["x", '"', ";", '"a";a', " ", "a,", "\x00"])
-def test_a_megabyte_is_refused_before_it_is_searched(text):
-    raw = text * 2**20
-    with patch("django_idempotency.core.keys.BARE_KEY") as pattern, pytest.raises(MalformedKey, match="too long"):
-        parse_key(raw)
-    assert pattern.fullmatch.call_count == 0
+def test_a_megabyte_is_refused_before_it_is_searched(subtests):
+    for text in ["x", '"', ";", '"a";a', " ", "a,", "\x00"]:
+        with subtests.test(text=text):
+            raw = text * 2**20
+            with (
+                patch("django_idempotency.core.keys.BARE_KEY") as pattern,
+                pytest.raises(MalformedKey, match="too long"),
+            ):
+                parse_key(raw)
+            assert pattern.fullmatch.call_count == 0
 
 
 @given(st.text(alphabet=PRINTABLE, min_size=1, max_size=MAX_KEY_LENGTH).filter(str.strip))

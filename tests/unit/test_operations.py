@@ -23,7 +23,6 @@ from django_idempotency.operations import (
     Unknown,
     operation,
 )
-from tests.support.tables import each
 
 pytestmark = pytest.mark.usefixtures("no_operations")
 
@@ -46,7 +45,7 @@ def ask(record):
 # --- calls without an answer ---
 
 
-@each("how", [{"downstream_takes_keys": True}, {"resolver": ask}, {"void": ask}])
+@pytest.mark.parametrize("how", [{"downstream_takes_keys": True}, {"resolver": ask}, {"void": ask}])
 def test_a_person_decides_only_where_the_operation_names_no_other_way(how):
     assert (declared().needs_person(options()), declared(**how).needs_person(options(**how))) == (True, False)
 
@@ -55,7 +54,7 @@ def call(started_at=1000.0):
     return Step("send", StepKind.CALL, started_at=started_at)
 
 
-@each(("age", "again"), [(0, True), (74.9, True), (75, False), (1000, False)])
+@pytest.mark.parametrize(("age", "again"), [(0, True), (74.9, True), (75, False), (1000, False)])
 def test_a_call_is_sent_again_within_three_quarters_of_what_the_other_side_remembers(age, again):
     keys = options(downstream_takes_keys=True, downstream_retention=timedelta(seconds=100))
     assert may_send_again(keys, call(), now=1000 + age) is again
@@ -100,9 +99,8 @@ def test_fields_of_a_policy_are_the_operations():
     assert (policy.max_response_bytes, policy.body_codec, policy.using) == (5, codec, "other")
 
 
-@each(
-    ("how", "message"),
-    [
+def test_a_mistake_is_found_where_it_is_written(subtests):
+    cases = [
         ({"required": False}, "required is for the policy of a view"),
         ({"mode": IdempotencyMode.ATOMIC}, "mode is for the policy of a view"),
         ({"scope": ask, "methods": ["POST"]}, "methods, scope is for the policy of a view"),
@@ -122,12 +120,12 @@ def test_fields_of_a_policy_are_the_operations():
         ({"stale_after": timedelta(seconds=-1)}, "stale_after must be at least"),
         ({"resolver": "look_up"}, "resolver must be a callable, not 'look_up'"),
         ({"void": Unknown()}, "void must be a callable"),
-    ],
-)
-def test_a_mistake_is_found_where_it_is_written(how, message):
-    with pytest.raises(PolicyError, match=message):
-        declared(**how)
-    assert registry.get("tests.pay") is None
+    ]
+    for how, message in cases:
+        with subtests.test(how=how, message=message):
+            with pytest.raises(PolicyError, match=message):
+                declared(**how)
+            assert registry.get("tests.pay") is None
 
 
 def test_an_operation_is_declared_once():
@@ -163,14 +161,16 @@ def test_two_operations_cannot_share_a_name():
 # --- errors ---
 
 
-@each("error", [Declined({"code": "no"}), MisusedOperation("text"), OperationChanged("text"), NotStorable("x")])
+@pytest.mark.parametrize(
+    "error", [Declined({"code": "no"}), MisusedOperation("text"), OperationChanged("text"), NotStorable("x")]
+)
 def test_errors_travel_to_another_process(error):
     again = pickle.loads(pickle.dumps(error))
     assert (type(again), again.args) == (type(error), error.args)
     assert getattr(again, "result", None) == getattr(error, "result", None)
 
 
-@each("show", [str, repr])
+@pytest.mark.parametrize("show", [str, repr])
 def test_a_refusal_does_not_show_its_result_in_logs(show):
     """A Celery worker logs it as an error, even if the record has it encrypted."""
     assert "DE89" not in show(Declined({"iban": "DE89"}))
@@ -181,9 +181,8 @@ def caused(error, cause):
     return error
 
 
-@each(
-    ("error", "said"),
-    [
+def test_operators_read_only_the_type_of_an_error_that_is_not_ours(subtests):
+    cases = [
         (ValueError("card 4242"), "ValueError"),
         (caused(ValueError("card"), KeyError("4242")), "KeyError"),
         (Declined("card 4242"), "Declined"),
@@ -205,7 +204,7 @@ def caused(error, cause):
         (caused(OutcomeUnknown(), OSError("card 4242")), "OSError"),
         (OutcomeUnknown(), "OutcomeUnknown"),
         (MisusedOperation("red\x1b[31m\r\n\x00\ud800 é"), "red\\x1b[31m\\r\\n\\x00\\ud800 é"),
-    ],
-)
-def test_operators_read_only_the_type_of_an_error_that_is_not_ours(error, said):
-    assert describe(error) == said
+    ]
+    for error, said in cases:
+        with subtests.test(error=error, said=said):
+            assert describe(error) == said

@@ -6,7 +6,6 @@ import pytest
 
 from django_idempotency import Decision, OutcomeRules
 from django_idempotency.core.outcome_rules import RELEASED_STATUSES
-from tests.support.tables import each
 
 SEAL, RELEASE = Decision.SEAL, Decision.RELEASE
 
@@ -23,14 +22,16 @@ class HardDeclined(Declined):
     pass
 
 
-@each("status", [200, 201, 202, 204, 206, 301, 303, 307, 402, 409, 410, 418, 422, 424, 451])
-def test_successes_redirects_and_business_errors_are_recorded(status):
-    assert OutcomeRules().decision(status) is SEAL
+def test_successes_redirects_and_business_errors_are_recorded(subtests):
+    for status in [200, 201, 202, 204, 206, 301, 303, 307, 402, 409, 410, 418, 422, 424, 451]:
+        with subtests.test(status=status):
+            assert OutcomeRules().decision(status) is SEAL
 
 
-@each("status", [*sorted(RELEASED_STATUSES), 500, 501, 502, 503, 504, 599])
-def test_what_a_later_request_can_turn_into_another_answer_leaves_the_key_free(status):
-    assert OutcomeRules().decision(status) is RELEASE
+def test_what_a_later_request_can_turn_into_another_answer_leaves_the_key_free(subtests):
+    for status in [*sorted(RELEASED_STATUSES), 500, 501, 502, 503, 504, 599]:
+        with subtests.test(status=status):
+            assert OutcomeRules().decision(status) is RELEASE
 
 
 def test_the_released_statuses_are_those_that_the_documentation_lists():
@@ -107,9 +108,8 @@ def test_decisions_may_be_written_in_words():
     assert rules.decision(400, ValueError()) is SEAL
 
 
-@each(
-    ("arguments", "error", "message"),
-    [
+def test_wrong_rules_are_refused_when_they_are_made(subtests):
+    cases = [
         ({"decide": 402}, TypeError, "decide must be a callable"),
         ({"by_exception": {"ValueError": SEAL}}, TypeError, "'ValueError' is not an exception class"),
         ({"by_exception": {int: SEAL}}, TypeError, "is not an exception class"),
@@ -118,11 +118,10 @@ def test_decisions_may_be_written_in_words():
         ({"by_status": {99: SEAL}}, ValueError, "99 is not an HTTP status"),
         ({"by_status": {402: True}}, ValueError, "True"),
         ({"by_status": {600: SEAL}}, ValueError, "600 is not an HTTP status"),
-    ],
-)
-def test_wrong_rules_are_refused_when_they_are_made(arguments, error, message):
-    with pytest.raises(error, match=message):
-        OutcomeRules(**arguments)
+    ]
+    for arguments, error, message in cases:
+        with subtests.test(arguments=arguments, error=error, message=message), pytest.raises(error, match=message):
+            OutcomeRules(**arguments)
 
 
 def test_changing_what_rules_were_made_of_does_not_change_them():

@@ -10,7 +10,6 @@ import pytest
 
 from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode, IdempotencyPolicy, OutcomeRules
 from django_idempotency.core.policy import FIELD_VALIDATORS, PolicyError, ResolvedPolicy, build_policy
-from tests.support.tables import each
 
 SECOND = timedelta(seconds=1)
 DEFAULTS = {
@@ -36,9 +35,8 @@ def test_every_field_has_a_validator_and_may_be_left_open():
     assert policy.set_fields() == {}
 
 
-@each(
-    ("field", "given", "kept"),
-    [
+def test_a_sound_value_is_kept_in_one_form(subtests):
+    cases = [
         ("required", False, False),
         ("methods", ["post", "Delete"], frozenset({"POST", "DELETE"})),
         ("methods", (), frozenset()),
@@ -54,15 +52,14 @@ def test_every_field_has_a_validator_and_may_be_left_open():
         ("using", "orders", "orders"),
         ("using", by_tenant, by_tenant),
         ("endpoint", "charge card", "charge card"),
-    ],
-)
-def test_a_sound_value_is_kept_in_one_form(field, given, kept):
-    assert getattr(IdempotencyPolicy(**{field: given}), field) == kept
+    ]
+    for field, given, kept in cases:
+        with subtests.test(field=field, given=given, kept=kept):
+            assert getattr(IdempotencyPolicy(**{field: given}), field) == kept
 
 
-@each(
-    ("field", "value", "message"),
-    [
+def test_a_wrong_value_is_refused_where_it_is_written(subtests):
+    cases = [
         ("required", 1, "required must be True or False"),
         ("methods", "POST", "must be a collection of HTTP methods"),
         ("methods", 7, "must be a collection of HTTP methods"),
@@ -95,12 +92,12 @@ def test_a_sound_value_is_kept_in_one_form(field, given, kept):
         ("endpoint", "two\nlines", "non-empty printable string"),
         ("endpoint", 5, "non-empty printable string"),
         ("body_codec", (str, bytes), "must be a BodyCodec"),
-    ],
-)
-def test_a_wrong_value_is_refused_where_it_is_written(field, value, message):
-    with pytest.raises(PolicyError, match=message) as refused:
-        IdempotencyPolicy(**{field: value})
-    assert str(refused.value).startswith(field), "the message names the field"
+    ]
+    for field, value, message in cases:
+        with subtests.test(field=field, value=value, message=message):
+            with pytest.raises(PolicyError, match=message) as refused:
+                IdempotencyPolicy(**{field: value})
+            assert str(refused.value).startswith(field), "the message names the field"
 
 
 def test_fields_are_keywords_so_that_no_two_durations_are_confused():
@@ -114,7 +111,7 @@ def test_it_can_be_a_key_and_travel_between_processes():
     assert len({policy, IdempotencyPolicy(lease=SECOND, scope=by_tenant, methods=["post"])}) == 1
 
 
-@each("pair", [(None, bytes), (bytes, None), ("zlib", bytes)])
+@pytest.mark.parametrize("pair", [(None, bytes), (bytes, None), ("zlib", bytes)])
 def test_a_codec_needs_both_directions(pair):
     with pytest.raises(PolicyError, match="pack and unpack"):
         BodyCodec(*pair)
@@ -160,7 +157,9 @@ def test_a_decorator_takes_a_policy_or_fields_or_both_where_fields_win():
     assert build_policy(base, {"lease": 2 * SECOND}) == IdempotencyPolicy(lease=2 * SECOND, required=False)
 
 
-@each(("field", "hint"), [("maxwait", "Did you mean 'max_wait'"), ("leese", "'lease'"), ("zzz", "Known: required, ")])
+@pytest.mark.parametrize(
+    ("field", "hint"), [("maxwait", "Did you mean 'max_wait'"), ("leese", "'lease'"), ("zzz", "Known: required, ")]
+)
 def test_an_unknown_field_is_answered_with_the_nearest(field, hint):
     with pytest.raises(PolicyError, match=f"no field '{field}'.*{hint}"):
         build_policy(None, {field: 1})

@@ -13,37 +13,40 @@ from django_idempotency.core import errors
 from django_idempotency.core.keys import record_id
 from django_idempotency.http.problems import STATUSES, problem_response
 from django_idempotency.keys import from_form
-from tests.support.tables import each
 from tests.unit.test_errors import instance
 
 
-@each("cls", STATUSES)
-def test_each_refusal_is_a_problem_document(cls):
-    error = instance(cls)
-    response = problem_response(error)
-    assert response.status_code == STATUSES[cls]
-    assert response["Content-Type"] == "application/problem+json"
-    assert response["Cache-Control"] == "no-store"
-    document = json.loads(response.content)
-    assert document["type"].endswith(f"#{cls.slug}")
-    assert document["title"] == cls.title
-    assert document["status"] == STATUSES[cls]
-    assert document["detail"] == error.detail
-    assert ("Retry-After" in response) is (error.retry_after is not None)
-    assert b"OperationalError" not in response.content, "that is for the log alone"
+def test_each_refusal_is_a_problem_document(subtests):
+    for cls in STATUSES:
+        with subtests.test(cls=cls):
+            error = instance(cls)
+            response = problem_response(error)
+            assert response.status_code == STATUSES[cls]
+            assert response["Content-Type"] == "application/problem+json"
+            assert response["Cache-Control"] == "no-store"
+            document = json.loads(response.content)
+            assert document["type"].endswith(f"#{cls.slug}")
+            assert document["title"] == cls.title
+            assert document["status"] == STATUSES[cls]
+            assert document["detail"] == error.detail
+            assert ("Retry-After" in response) is (error.retry_after is not None)
+            assert b"OperationalError" not in response.content, "that is for the log alone"
 
 
-@each(("seconds", "header"), [(0, "1"), (-5, "1"), (0.01, "1"), (1.0, "1"), (1.001, "2"), (29.5, "30"), (60, "60")])
-def test_retry_after_is_whole_seconds_never_too_early_and_never_zero(seconds, header):
-    assert problem_response(errors.InProgress(seconds))["Retry-After"] == header
+def test_retry_after_is_whole_seconds_never_too_early_and_never_zero(subtests):
+    cases = [(0, "1"), (-5, "1"), (0.01, "1"), (1.0, "1"), (1.001, "2"), (29.5, "30"), (60, "60")]
+    for seconds, header in cases:
+        with subtests.test(seconds=seconds, header=header):
+            assert problem_response(errors.InProgress(seconds))["Retry-After"] == header
 
 
-@each("cls", STATUSES)
-def test_the_type_leads_to_a_page_that_the_server_has(settings, cls):
-    settings.STATIC_URL = "https://cdn.example/v7/"
-    page, name = urldefrag(json.loads(problem_response(instance(cls)).content)["type"])
-    path = finders.find(page.removeprefix("https://cdn.example/v7/"))
-    assert f'id="{name}"' in Path(path).read_text(encoding="utf-8")
+def test_the_type_leads_to_a_page_that_the_server_has(settings, subtests):
+    for cls in STATUSES:
+        with subtests.test(cls=cls):
+            settings.STATIC_URL = "https://cdn.example/v7/"
+            page, name = urldefrag(json.loads(problem_response(instance(cls)).content)["type"])
+            path = finders.find(page.removeprefix("https://cdn.example/v7/"))
+            assert f'id="{name}"' in Path(path).read_text(encoding="utf-8")
 
 
 def test_the_base_of_the_type_is_a_setting(settings):
@@ -77,20 +80,19 @@ def test_html_where_html_was_asked_for_with_nothing_unescaped():
     assert problem_response(errors.Held(60), html=True)["Retry-After"] == "60"
 
 
-@each(
-    ("error", "advice"),
-    [
+def test_somebody_who_has_sent_a_form_is_told_what_to_do(subtests):
+    cases = [
         (errors.InProgress(), b"reload this page"),
         (errors.OutcomeUnknown(), b"If the form appears again instead, check"),
         (errors.KeyReused(), b"open its page anew"),
         (errors.MissingKey(from_form.place), b"open this form anew"),
         (errors.AnonymousScope(), b"check first whether it was processed"),
-    ],
-)
-def test_somebody_who_has_sent_a_form_is_told_what_to_do(error, advice):
-    page = problem_response(error, html=True).content
-    assert advice in page.partition(b"For developers: ")[0]
-    assert advice not in problem_response(error).content
+    ]
+    for error, advice in cases:
+        with subtests.test(error=error, advice=advice):
+            page = problem_response(error, html=True).content
+            assert advice in page.partition(b"For developers: ")[0]
+            assert advice not in problem_response(error).content
 
 
 def test_in_their_language():

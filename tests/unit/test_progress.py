@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from django_idempotency.core.progress import Progress, Step, StepKind
-from tests.support.tables import each
 
 RESERVED = Step("reserve", StepKind.PHASE, done=True, result={"b": 1, "a": [{"d": 1, "c": 2}]})
 STARTED = Step("authorise", StepKind.CALL, key="a-key", started_at=12.5, sends=1)
@@ -49,7 +50,7 @@ def test_a_new_step_comes_last_and_a_known_one_stays_in_its_place():
     assert begun.steps == (RESERVED, STARTED), "a progress never changes"
 
 
-@each("steps", [(), (RESERVED,), (RESERVED, STARTED), (RESERVED, ANSWERED, VOIDED)])
+@pytest.mark.parametrize("steps", [(), (RESERVED,), (RESERVED, STARTED), (RESERVED, ANSWERED, VOIDED)])
 def test_it_is_the_same_after_being_stored(steps):
     before = progress(*steps)
     read = json.loads(json.dumps(before.steps_document()))

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 
+import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.rules import MARGIN, Attachment, Partition, PartitionAction, plan_actions
-from tests.support.tables import each
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=timezone.utc)
 HOUR = timedelta(hours=1)
@@ -35,29 +35,29 @@ def plan_of(one, now=NOW):
     return plan
 
 
-@each(
-    ("ended", "plan"),
-    [
+def test_a_partition_goes_when_the_margin_is_over(subtests):
+    cases = [
         (MARGIN, PartitionAction.DROP),
         (MARGIN + 400 * DAY, PartitionAction.DROP),
         (MARGIN - TICK, PartitionAction.KEEP),
         (timedelta(0), PartitionAction.KEEP),
         (-TICK, PartitionAction.KEEP),
         (-DAY, PartitionAction.KEEP),
-    ],
-)
-def test_a_partition_goes_when_the_margin_is_over(ended, plan):
-    assert plan_of(partition(ended)) is plan
+    ]
+    for ended, plan in cases:
+        with subtests.test(ended=ended, plan=plan):
+            assert plan_of(partition(ended)) is plan
 
 
-@each("offset", [-12, -7, 0, 5.5, 14])
-def test_a_session_in_another_zone_comes_to_the_same(offset):
-    zone = timezone(timedelta(hours=offset))
-    for ended in (MARGIN, MARGIN - TICK):
-        one = partition(ended)
-        lower, upper = (bound.astimezone(zone) for bound in (one.interval.lower, one.interval.upper))
-        shown = replace(one, interval=Interval(lower, upper))
-        assert plan_of(shown, NOW.astimezone(zone)) is plan_of(one)
+def test_a_session_in_another_zone_comes_to_the_same(subtests):
+    for offset in [-12, -7, 0, 5.5, 14]:
+        with subtests.test(offset=offset):
+            zone = timezone(timedelta(hours=offset))
+            for ended in (MARGIN, MARGIN - TICK):
+                one = partition(ended)
+                lower, upper = (bound.astimezone(zone) for bound in (one.interval.lower, one.interval.upper))
+                shown = replace(one, interval=Interval(lower, upper))
+                assert plan_of(shown, NOW.astimezone(zone)) is plan_of(one)
 
 
 def test_what_this_app_did_not_make_stays():
@@ -87,7 +87,7 @@ def test_an_interrupted_detachment_of_what_has_not_expired_is_ended_and_nothing_
     assert plan_of(partition(MARGIN - TICK, attachment=Attachment.PENDING)) is PartitionAction.FINALIZE
 
 
-@each("strange", [{"ours": False}, {"removing": False}])
+@pytest.mark.parametrize("strange", [{"ours": False}, {"removing": False}])
 def test_an_interrupted_detachment_of_somebody_elses_is_for_a_person(strange):
     assert plan_of(partition(30 * DAY, attachment=Attachment.PENDING, **strange)) is PartitionAction.REVIEW
 

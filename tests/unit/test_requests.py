@@ -23,7 +23,6 @@ from django_idempotency.core.errors import MalformedKey
 from django_idempotency.core.fingerprint import fingerprint
 from django_idempotency.http.arguments import arguments_as_text
 from django_idempotency.http.requests import has_key, read_content, read_key, remove_parameters
-from tests.support.tables import each
 
 
 def post(**extra):
@@ -39,12 +38,13 @@ def test_the_key_is_read_in_its_stored_form():
     assert read_key(post()) is None
 
 
-@each("raw", ["", " ", '"', "a,b", "x" * 256, "k\x00", "clé"])
-def test_a_malformed_key_is_never_taken_for_a_missing_one(raw):
-    request = post(HTTP_IDEMPOTENCY_KEY=raw)
-    assert has_key(request)
-    with pytest.raises(MalformedKey, match="Idempotency-Key"):
-        read_key(request)
+def test_a_malformed_key_is_never_taken_for_a_missing_one(subtests):
+    for raw in ["", " ", '"', "a,b", "x" * 256, "k\x00", "clé"]:
+        with subtests.test(raw=raw):
+            request = post(HTTP_IDEMPOTENCY_KEY=raw)
+            assert has_key(request)
+            with pytest.raises(MalformedKey, match="Idempotency-Key"):
+                read_key(request)
 
 
 def test_the_name_of_the_header_is_a_setting(settings):
@@ -59,19 +59,22 @@ def test_the_name_of_the_header_is_a_setting(settings):
 # --- headers and URL ---
 
 
-@each(("value", "key"), [(5, "5"), (UUID(int=5), "00000000-0000-0000-0000-000000000005"), (None, None)])
+@pytest.mark.parametrize(
+    ("value", "key"), [(5, "5"), (UUID(int=5), "00000000-0000-0000-0000-000000000005"), (None, None)]
+)
 def test_a_key_that_something_in_front_of_the_view_put_there(value, key):
     request = post()
     request.META["HTTP_IDEMPOTENCY_KEY"] = value
     assert read_key(request) == key
 
 
-@each("value", [["a"], {"id": "a"}, b"a", True, 1.5])
-def test_what_is_no_key_in_any_form_is_malformed_and_no_crash(value):
-    request = post()
-    request.META["HTTP_IDEMPOTENCY_KEY"] = value
-    with pytest.raises(MalformedKey):
-        read_key(request)
+def test_what_is_no_key_in_any_form_is_malformed_and_no_crash(subtests):
+    for value in [["a"], {"id": "a"}, b"a", True, 1.5]:
+        with subtests.test(value=value):
+            request = post()
+            request.META["HTTP_IDEMPOTENCY_KEY"] = value
+            with pytest.raises(MalformedKey):
+                read_key(request)
 
 
 def test_headers_that_count_are_found_in_any_case_and_absence_counts_as_empty():
@@ -99,7 +102,7 @@ def test_a_row_without_a_key_is_compared_by_the_fields_that_are_the_same_for_a_r
     assert one == again != other, "although each has another date_joined"
 
 
-@each("form", [forms.Form({}), forms.formset_factory(forms.Form)({})])
+@pytest.mark.parametrize("form", [forms.Form({}), forms.formset_factory(forms.Form)({})])
 def test_a_form_is_refused_as_an_argument(form):
     with pytest.raises(ImproperlyConfigured, match="above the code that builds the form"):
         arguments_as_text({"form": form})
@@ -117,9 +120,8 @@ class Shop:
         pass
 
 
-@each(
-    ("value", "text"),
-    [
+def test_options_of_a_route_are_text_that_is_the_same_in_every_process(subtests):
+    cases = [
         (post, f"{__name__}.post"),
         (Shop.opened, f"{__name__}.Shop.opened"),
         (Shop, f"<class '{__name__}.Shop'>"),
@@ -127,24 +129,21 @@ class Shop:
         ({"b": [post], "a": None}, f"[11:[1:a4:None]42:[1:b34:[29:{__name__}.post]]]"),
         (frozenset({"b", "a", "c"}), "[1:a1:b1:c]"),
         ("<a at 0x7f0000000000>", "<a at 0x7f0000000000>"),
-    ],
-)
-def test_options_of_a_route_are_text_that_is_the_same_in_every_process(value, text):
-    assert arguments_as_text({"option": value}) == {"option": text}
+    ]
+    for value, text in cases:
+        with subtests.test(value=value, text=text):
+            assert arguments_as_text({"option": value}) == {"option": text}
 
 
-@each(
-    "value",
-    [lambda: None, object(), partial(post), Shop().sell, [object()], {"at": object()}, SimpleLazyObject(object)],
-)
-def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(value):
-    with pytest.raises(ImproperlyConfigured, match="another one in each process"):
-        arguments_as_text({"option": value})
+def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(subtests):
+    cases = [lambda: None, object(), partial(post), Shop().sell, [object()], {"at": object()}, SimpleLazyObject(object)]
+    for value in cases:
+        with subtests.test(value=value), pytest.raises(ImproperlyConfigured, match="another one in each process"):
+            arguments_as_text({"option": value})
 
 
-@each(
-    ("query", "names", "left"),
-    [
+def test_parameters_that_choose_a_representation_are_left_out(subtests):
+    cases = [
         ("", ["format"], ""),
         ("a=1&format=json", [], "a=1&format=json"),
         ("a=%31&b", ["format"], "a=%31&b"),
@@ -152,10 +151,10 @@ def test_what_has_no_such_text_is_refused_before_a_retry_meets_another_worker(va
         ("format=json", ["format"], ""),
         ("a=\xc3\xa9&format=json", ["format"], "a=\xc3\xa9&format=json"),
         ("format=a&x=%FF&format=b", ["format"], "x=%FF"),
-    ],
-)
-def test_parameters_that_choose_a_representation_are_left_out(query, names, left):
-    assert remove_parameters(query, names) == left
+    ]
+    for query, names, left in cases:
+        with subtests.test(query=query, names=names, left=left):
+            assert remove_parameters(query, names) == left
 
 
 def test_under_asgi_an_unescaped_query_is_compared_by_what_the_view_reads():
@@ -178,7 +177,7 @@ def test_a_parsed_body_may_be_as_deep_as_the_view_takes_it():
     assert arguments_as_text({"body": json.loads(body)}) == {"body": body}
 
 
-@each("ticket", [make_dataclass("Ticket", ["text"]), SimpleNamespace])
+@pytest.mark.parametrize("ticket", [make_dataclass("Ticket", ["text"]), SimpleNamespace])
 def test_a_text_of_the_client_in_an_object_is_no_memory_address(ticket):
     one, other = (arguments_as_text({"ticket": ticket(text=f"crash at 0x{number}")}) for number in range(2))
     assert one != other

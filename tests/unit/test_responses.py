@@ -23,7 +23,6 @@ from django_idempotency.conf import current
 from django_idempotency.core.errors import ResponseNotStored
 from django_idempotency.core.states import RecordedResponse
 from django_idempotency.http.responses import capture, discard, replace_content, replay
-from tests.support.tables import each
 
 LIMIT = 1000
 
@@ -71,11 +70,13 @@ class RequestOutcome:
 # --- bodies ---
 
 
-@each(("status", "body"), [(201, b""), (402, b"\xef\xbb\xbf{}\r\n"), (200, random.Random(7).randbytes(LIMIT))])
-def test_status_and_bytes_come_back_as_they_were(status, body):
-    replayed = again(HttpResponse(body, status=status, content_type="application/octet-stream"))
-    assert (replayed.status_code, replayed.content) == (status, body)
-    assert replayed["Content-Type"] == "application/octet-stream"
+def test_status_and_bytes_come_back_as_they_were(subtests):
+    cases = [(201, b""), (402, b"\xef\xbb\xbf{}\r\n"), (200, random.Random(7).randbytes(LIMIT))]
+    for status, body in cases:
+        with subtests.test(status=status, body=body):
+            replayed = again(HttpResponse(body, status=status, content_type="application/octet-stream"))
+            assert (replayed.status_code, replayed.content) == (status, body)
+            assert replayed["Content-Type"] == "application/octet-stream"
 
 
 def test_a_replay_says_so_and_the_first_answer_does_not():
@@ -123,16 +124,17 @@ def test_a_replay_without_a_body_is_a_clear_answer_with_the_status_and_the_place
 # --- streams ---
 
 
-@each("chunks", [(), (b"",), (b"a", b"", b"bc"), ("tëxt", b"bytes"), (b"x" * 400,) * 2])
-def test_a_stream_is_recorded_and_put_back(chunks):
-    expected = b"".join(chunk.encode() if isinstance(chunk, str) else chunk for chunk in chunks)
-    response = StreamingHttpResponse(iter(chunks))
-    assert capture(response, policy()).body == expected
-    assert response.streaming
-    assert sent(response) == expected
+def test_a_stream_is_recorded_and_put_back(subtests):
+    for chunks in [(), (b"",), (b"a", b"", b"bc"), ("tëxt", b"bytes"), (b"x" * 400,) * 2]:
+        with subtests.test(chunks=chunks):
+            expected = b"".join(chunk.encode() if isinstance(chunk, str) else chunk for chunk in chunks)
+            response = StreamingHttpResponse(iter(chunks))
+            assert capture(response, policy()).body == expected
+            assert response.streaming
+            assert sent(response) == expected
 
 
-@each(("last", "kept"), [(b"", True), (b"y", False)])
+@pytest.mark.parametrize(("last", "kept"), [(b"", True), (b"y", False)])
 def test_the_limit_of_a_stream_is_exact(last, kept):
     response = StreamingHttpResponse([b"x" * (LIMIT - 1), b"z", last])
     body = capture(response, policy()).body
@@ -209,7 +211,7 @@ def test_headers_of_the_result_are_replayed():
     assert {name: replayed[name] for name in KEPT} == KEPT
 
 
-@each("change", [str, str.lower])
+@pytest.mark.parametrize("change", [str, str.lower])
 def test_headers_of_one_exchange_are_not_replayed(change):
     names = {change(name) for name in DROPPED}
     response = HttpResponse(b"x", headers=dict.fromkeys(names, "1"))
@@ -262,7 +264,7 @@ def gzipped(body=b"hello " * 20, **headers):
     )
 
 
-@each("accepts", ["br;q=1.0, gzip;q=0.5", "GZIP", "deflate,gzip", "gzip;q=0.001"])
+@pytest.mark.parametrize("accepts", ["br;q=1.0, gzip;q=0.5", "GZIP", "deflate,gzip", "gzip;q=0.001"])
 def test_a_client_that_takes_gzip_gets_the_same_bytes(accepts):
     response = gzipped()
     replayed = again(response, accept_encoding=accepts)
@@ -270,12 +272,13 @@ def test_a_client_that_takes_gzip_gets_the_same_bytes(accepts):
     assert replayed["Content-Encoding"] == "gzip"
 
 
-@each("accepts", [None, "", "br", "gzip; q=0", "gzip ;q=0.000, br"])
-def test_a_client_that_does_not_gets_them_unpacked(accepts):
-    replayed = again(gzipped(), accept_encoding=accepts)
-    assert replayed.content == b"hello " * 20
-    assert "Content-Encoding" not in replayed
-    assert replayed["Vary"] == "Accept-Encoding"
+def test_a_client_that_does_not_gets_them_unpacked(subtests):
+    for accepts in [None, "", "br", "gzip; q=0", "gzip ;q=0.000, br"]:
+        with subtests.test(accepts=accepts):
+            replayed = again(gzipped(), accept_encoding=accepts)
+            assert replayed.content == b"hello " * 20
+            assert "Content-Encoding" not in replayed
+            assert replayed["Vary"] == "Accept-Encoding"
 
 
 @pytest.mark.wide

@@ -7,7 +7,6 @@ from hypothesis import example, given, strategies as st
 
 from django_idempotency.core.errors import AnonymousScope
 from django_idempotency.core.scope import build_scope, endpoint_name
-from tests.support.tables import each
 
 VIEW = "shop.views.ChargeViewSet"
 
@@ -17,16 +16,16 @@ def test_an_operator_can_read_a_scope():
     assert build_scope("user:5", operation) == "user:5 shop.views.ChargeViewSet:create:POST"
 
 
-@each("principal", [None, "", " ", "\t\n"])
+@pytest.mark.parametrize("principal", [None, "", " ", "\t\n"])
 def test_without_a_principal_there_is_no_scope(principal):
     with pytest.raises(AnonymousScope):
         build_scope(principal, "shop.views.charge:POST")
 
 
-@each("principal", [5, 0, b"user:5", True, ("user", 5)])
-def test_a_principal_that_is_no_text_is_refused(principal):
-    with pytest.raises(TypeError, match="must be a str or None, not"):
-        build_scope(principal, "shop.views.charge:POST")
+def test_a_principal_that_is_no_text_is_refused(subtests):
+    for principal in [5, 0, b"user:5", True, ("user", 5)]:
+        with subtests.test(principal=principal), pytest.raises(TypeError, match="must be a str or None, not"):
+            build_scope(principal, "shop.views.charge:POST")
 
 
 def test_a_scope_needs_an_operation():
@@ -34,9 +33,8 @@ def test_a_scope_needs_an_operation():
         build_scope("user:5", "")
 
 
-@each(
-    ("principal", "written"),
-    [
+def test_a_principal_stays_readable_and_storable(subtests):
+    cases = [
         ("acme corp/7", "acme%20corp/7"),
         ("100%", "100%25"),
         ("a%20b", "a%2520b"),
@@ -47,12 +45,12 @@ def test_a_scope_needs_an_operation():
         ("c1\x85", "c1%C2%85"),
         ("line\u2028separator", "line%E2%80%A8separator"),
         ("lone\ud800", "lone%ED%A0%80"),
-    ],
-)
-def test_a_principal_stays_readable_and_storable(principal, written):
-    text = build_scope(principal, "charge:POST")
-    assert text == f"{written} charge:POST"
-    text.encode()
+    ]
+    for principal, written in cases:
+        with subtests.test(principal=principal, written=written):
+            text = build_scope(principal, "charge:POST")
+            assert text == f"{written} charge:POST"
+            text.encode()
 
 
 @given(st.text(max_size=12), st.text(max_size=12), st.integers(0, 24))
@@ -73,9 +71,8 @@ def test_no_two_pairs_share_a_scope(left, right, at):
     assert len(written) == len(allowed)
 
 
-@each(
-    ("arguments", "name"),
-    [
+def test_an_operation_is_named_after_its_view_unless_it_has_a_name(subtests):
+    cases = [
         ((VIEW, "create", "POST"), "shop.views.ChargeViewSet:create:POST"),
         ((VIEW, "create", "post"), "shop.views.ChargeViewSet:create:POST"),
         (("shop.views.webhook", None, "POST"), "shop.views.webhook:POST"),
@@ -84,10 +81,10 @@ def test_no_two_pairs_share_a_scope(left, right, at):
         ((VIEW, "create", "POST", "charges"), "charges:create:POST"),
         ((VIEW, None, "PATCH", "create charge"), "create charge:PATCH"),
         ((VIEW, None, "POST", "shop:charge"), "shop%3Acharge:POST"),
-    ],
-)
-def test_an_operation_is_named_after_its_view_unless_it_has_a_name(arguments, name):
-    assert endpoint_name(*arguments) == name
+    ]
+    for arguments, name in cases:
+        with subtests.test(arguments=arguments, name=name):
+            assert endpoint_name(*arguments) == name
 
 
 def test_actions_and_methods_are_operations_of_their_own():
@@ -102,7 +99,7 @@ def test_actions_and_methods_are_operations_of_their_own():
     assert len(names) == 6
 
 
-@each(
+@pytest.mark.parametrize(
     "arguments",
     [("", "create", "POST"), (VIEW, "create", "POST", ""), (VIEW, "create", "")],
 )
@@ -111,10 +108,11 @@ def test_an_operation_has_a_name_and_a_method(arguments):
         endpoint_name(*arguments)
 
 
-@each("bad", ["a\x00b", "a\nb", "a\x7fb", "a\x85b", "a\u2028b", "a\ud800b"])
-def test_an_operation_with_a_control_character_is_refused(bad):
-    for arguments in [(bad, None, "POST"), (VIEW, bad, "POST"), (VIEW, None, bad), (VIEW, None, "POST", bad)]:
-        with pytest.raises(ValueError, match="control characters"):
-            endpoint_name(*arguments)
-    with pytest.raises(ValueError, match="control characters"):
-        build_scope("user:5", bad)
+def test_an_operation_with_a_control_character_is_refused(subtests):
+    for bad in ["a\x00b", "a\nb", "a\x7fb", "a\x85b", "a\u2028b", "a\ud800b"]:
+        with subtests.test(bad=bad):
+            for arguments in [(bad, None, "POST"), (VIEW, bad, "POST"), (VIEW, None, bad), (VIEW, None, "POST", bad)]:
+                with pytest.raises(ValueError, match="control characters"):
+                    endpoint_name(*arguments)
+            with pytest.raises(ValueError, match="control characters"):
+                build_scope("user:5", bad)

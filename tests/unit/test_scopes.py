@@ -19,7 +19,6 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.notices import forget_warnings
 from django_idempotency.recovery.display import describe_caller
 from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
-from tests.support.tables import each
 
 with isolate_apps("tests"):
 
@@ -98,12 +97,12 @@ def token_user(pk, module="shop.tokens"):
     return type("TokenUser", (), {"__module__": module, "is_authenticated": True, "pk": pk})()
 
 
-@each("model", [User, Staff, Customer])
+@pytest.mark.parametrize("model", [User, Staff, Customer])
 def test_a_user_is_one_caller_by_whatever_model(model):
     assert by_user(request(model(pk=7))) == "auth.user:7"
 
 
-@each("model", [Staff, Customer])
+@pytest.mark.parametrize("model", [Staff, Customer])
 def test_a_row_that_is_a_credential_is_one_caller_by_whatever_model(model):
     assert by_credential(request(None, model(pk=7))) == by_credential(request(None, User(pk=7)))
 
@@ -132,7 +131,7 @@ def test_pgschemas_is_known_by_its_app_if_the_project_has_an_engine_of_its_own(m
     assert scopes.have_tenants_schemas()
 
 
-@each(("chosen_on", "found"), [("default", "acme public"), ("saas", "public acme")])
+@pytest.mark.parametrize(("chosen_on", "found"), [("default", "acme public"), ("saas", "public acme")])
 def test_django_tenants_may_choose_the_schema_on_either_database(settings, monkeypatch, chosen_on, found):
     settings.TENANT_DB_ALIAS = "saas"
     connections = {alias: SimpleNamespace(schema_name="public") for alias in ("default", "saas")}
@@ -146,7 +145,7 @@ def test_users_that_are_no_models_are_told_apart_by_their_class():
     assert [by_user(request(user)) for user in users] == ["shop.tokens.TokenUser:abc", "partners.tokens.TokenUser:abc"]
 
 
-@each("base", [object, AnonymousUser, type("MakesUpNames", (), {"pk": {}})])
+@pytest.mark.parametrize("base", [object, AnonymousUser, type("MakesUpNames", (), {"pk": {}})])
 def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
     class Claims(base):
         is_authenticated, id = True, 7
@@ -154,9 +153,8 @@ def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
     assert by_user(request(Claims())).endswith("Claims:7")
 
 
-@each(
-    "user",
-    [
+def test_who_is_not_one_caller_has_no_scope(subtests):
+    cases = [
         None,
         object(),
         AnonymousUser(),
@@ -171,10 +169,10 @@ def test_a_user_that_is_no_model_may_have_an_id_and_no_primary_key(base):
         token_user(object()),
         token_user(User().get_username),
         Member(),
-    ],
-)
-def test_who_is_not_one_caller_has_no_scope(user):
-    assert by_user(request(user)) is None
+    ]
+    for user in cases:
+        with subtests.test(user=user):
+            assert by_user(request(user)) is None
 
 
 def test_keys_of_one_technical_user_are_callers_of_their_own_and_not_stored():
@@ -189,9 +187,10 @@ def test_keys_of_one_technical_user_are_callers_of_their_own_and_not_stored():
     assert by_credential(request(user, "None")) is None, "the text of an id that is missing"
 
 
-@each(("one", "other"), [("a", "b"), (b"a", b"b"), (1, 2), (UUID(int=1), UUID(int=2))])
-def test_api_keys_of_whatever_type_are_callers_of_their_own(one, other):
-    assert by_credential(request(User(pk=7), one)) != by_credential(request(User(pk=7), other))
+def test_api_keys_of_whatever_type_are_callers_of_their_own(subtests):
+    for one, other in [("a", "b"), (b"a", b"b"), (1, 2), (UUID(int=1), UUID(int=2))]:
+        with subtests.test(one=one, other=other):
+            assert by_credential(request(User(pk=7), one)) != by_credential(request(User(pk=7), other))
 
 
 def test_a_credential_of_an_unknown_kind_is_refused():
@@ -223,7 +222,7 @@ def test_a_session_or_a_web_token_counts_for_its_user():
     assert {by_credential(request(User(pk=7), each)) for each in credentials} == {"auth.user:7"}
 
 
-@each("key", [ApiKey(pk="secret"), PartnerKey(pk="secret"), "secret"])
+@pytest.mark.parametrize("key", [ApiKey(pk="secret"), PartnerKey(pk="secret"), "secret"])
 def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
     forget_warnings()
     caplog.clear()
@@ -233,12 +232,14 @@ def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
     assert "by_credential" in record.message
 
 
-@each("token", ["eyJhbGciOjF9=.eyJzdWI=.c2ln", "Bearer eyJhbGciOjF9.eyJzdWI.c2ln", "ewoiYWxnIjoxfQ.eyJzdWI.c2ln"])
+@pytest.mark.parametrize(
+    "token", ["eyJhbGciOjF9=.eyJzdWI=.c2ln", "Bearer eyJhbGciOjF9.eyJzdWI.c2ln", "ewoiYWxnIjoxfQ.eyJzdWI.c2ln"]
+)
 def test_a_web_token_in_an_unusual_form_is_no_api_key(token):
     assert by_credential(request(User(pk=7), token)) == "auth.user:7"
 
 
-@each("key", ["ewallet.live.s3cr3t", "eyJpZCI6N30.ZxQ.c2ln", "sk_live_eyJhbGciOjF9.eyJzdWI.c2ln"])
+@pytest.mark.parametrize("key", ["ewallet.live.s3cr3t", "eyJpZCI6N30.ZxQ.c2ln", "sk_live_eyJhbGciOjF9.eyJzdWI.c2ln"])
 def test_an_api_key_with_dots_is_no_web_token(key):
     """The second one is signed by itsdangerous."""
     assert by_credential(request(User(pk=7), key)).startswith("auth.user:7/key:")
@@ -276,7 +277,7 @@ def test_a_user_with_a_composite_key_who_was_just_created_is_the_one_that_a_retr
     assert scopes.name_user(created) == scopes.name_user(read) == f"tests.seat:('1', '{pk}')"
 
 
-@each("nobody", [Subject(tenant=1), Subject(name="ann")])
+@pytest.mark.parametrize("nobody", [Subject(tenant=1), Subject(name="ann")])
 def test_a_composite_key_with_an_empty_part_is_neither_a_user_nor_a_credential(nobody):
     assert scopes.name_user(nobody) is None
     assert by_credential(request(None, nobody)) is None

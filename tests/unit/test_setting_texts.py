@@ -10,18 +10,18 @@ import pytest
 from django_idempotency import IdempotencyMode
 from django_idempotency.conf import current, problems
 from django_idempotency.scopes import by_user
-from tests.support.tables import each
 
 
-@each("value", ["24h", " 1d\n", "23h 60m", "1 day", "86400", 86400, 86400.0, "P1D", "24:00:00", "1 day, 0:00:00"])
-def test_a_duration_may_be_text_or_seconds(settings, value):
-    settings.IDEMPOTENCY = {"MAX_RETENTION": value, "LEASE": value}
-    assert current().MAX_RETENTION == current().LEASE == timedelta(days=1)
+def test_a_duration_may_be_text_or_seconds(settings, subtests):
+    cases = ["24h", " 1d\n", "23h 60m", "1 day", "86400", 86400, 86400.0, "P1D", "24:00:00", "1 day, 0:00:00"]
+    for value in cases:
+        with subtests.test(value=value):
+            settings.IDEMPOTENCY = {"MAX_RETENTION": value, "LEASE": value}
+            assert current().MAX_RETENTION == current().LEASE == timedelta(days=1)
 
 
-@each(
-    ("name", "text", "value"),
-    [
+def test_a_text_becomes_the_value_of_its_setting(settings, subtests):
+    cases = [
         ("REQUIRED", "False", False),
         ("REFUSE_LATE", "on", True),
         ("MODE", "LEASED", IdempotencyMode.LEASED),
@@ -32,26 +32,25 @@ def test_a_duration_may_be_text_or_seconds(settings, value):
         ("ADMIN_DATABASES", "default", ("default",)),
         ("USING", "default", "default"),
         ("SCOPE", "django_idempotency.scopes.by_user", by_user),
-    ],
-)
-def test_a_text_becomes_the_value_of_its_setting(settings, name, text, value):
-    settings.IDEMPOTENCY = {name: text}
-    assert getattr(current(), name) == value
+    ]
+    for name, text, value in cases:
+        with subtests.test(name=name, text=text, value=value):
+            settings.IDEMPOTENCY = {name: text}
+            assert getattr(current(), name) == value
 
 
-@each(
-    ("name", "value"),
-    [
+def test_a_doubtful_text_is_refused_by_the_name_of_its_setting(settings, subtests):
+    cases = [
         *(("RETENTION", value) for value in ("", "1M", "86,400", "-1h", "1h30", "9" * 30, float("nan"))),
         ("METHODS", ""),
         ("SCOPE", "nowhere.scope"),
         ("BODY_CODEC", "os.getcwd"),
-    ],
-)
-def test_a_doubtful_text_is_refused_by_the_name_of_its_setting(settings, name, value):
-    settings.IDEMPOTENCY = {name: value}
-    ((message, _hint),) = problems()
-    assert name in message
+    ]
+    for name, value in cases:
+        with subtests.test(name=name, value=value):
+            settings.IDEMPOTENCY = {name: value}
+            ((message, _hint),) = problems()
+            assert name in message
 
 
 MODELS = """

@@ -17,7 +17,6 @@ from django.utils import timezone
 from django_idempotency.admin.keys import AT_MOST
 from django_idempotency.models import IdempotencyKey
 from tests.support.records import claim as record, rows_read, seal_many, stale
-from tests.support.tables import each
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 FINGERPRINT = bytes(range(32))  # A few digits would turn up by chance, in the random ids on a page.
@@ -76,7 +75,7 @@ class TestList:
         assert "Every request has its answer." in page
         assert "0 idempotency keys" not in page
 
-    @each(
+    @pytest.mark.parametrize(
         ("caller", "shown"),
         [
             ("session:a1b2c3d4e5f6a1b2c3d4e5f6", "session:a1b2c3d4…"),

@@ -23,7 +23,6 @@ from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.storage.base import NEVER
 from example_project.payments.models import Account, CardPayment
 from tests.support.records import claim, count, held, rows_read, seal_many, stale
-from tests.support.tables import each
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 VIEW = "example_project.payments.views.CardPaymentViewSet:create:POST"
@@ -138,7 +137,7 @@ class TestSearch:
         count(RequestOutcome.NEW, 1, endpoint="shop.billing.invoice:RUN")
         assert find(support, KEY, "alice")["Location"] == page_of(key)
 
-    @each(
+    @pytest.mark.parametrize(
         ("key", "customer", "said"),
         [
             ("other", "alice", "no record of this key, but it does not know every scope."),
@@ -261,9 +260,8 @@ def test_the_example_shows_amounts_in_the_unit_of_their_currency(support, alice)
 
 
 class TestStory:
-    @each(
-        ("make", "title", "tell"),
-        [
+    def test_it_begins_with_what_to_tell_the_customer(self, support, subtests):
+        cases = [
             (answered, "Done once", "It went through. You don't need to pay again."),
             (lambda user: answered(user, status=402), "Declined", "To try again, please start from the beginning."),
             (lambda user: answered(user, status=302), "Sent to another page", "We are still checking"),
@@ -305,14 +303,14 @@ class TestStory:
             (lambda user: stale(), "Still checking: the worker is gone", "Please don't pay again."),
             (lambda user: held(), "Still checking: the outcome is unknown", "Please don't pay again."),
             (lambda user: held(sweep_after=NEVER), "Needs a decision", "Please don't pay again."),
-        ],
-    )
-    def test_it_begins_with_what_to_tell_the_customer(self, support, make, title, tell):
-        user, _ = User.objects.get_or_create(username="alice")
-        key = make(user)
-        page = text(support.get(page_of(key)))
-        assert re.search(rf"{re.escape(title)} Tell them: [^:]*{re.escape(tell)}", page)
-        key.delete()
+        ]
+        for make, title, tell in cases:
+            with subtests.test(make=make, title=title, tell=tell):
+                user, _ = User.objects.get_or_create(username="alice")
+                key = make(user)
+                page = text(support.get(page_of(key)))
+                assert re.search(rf"{re.escape(title)} Tell them: [^:]*{re.escape(tell)}", page)
+                key.delete()
 
     def test_it_tells_what_happened_in_order(self, support):
         steps = [

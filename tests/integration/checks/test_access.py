@@ -28,7 +28,6 @@ from django_idempotency.checks import check_views
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import GENERIC
-from tests.support.tables import each
 
 from .helpers import (
     Holder,
@@ -67,9 +66,8 @@ class _ApiKey(BasePermission):
 
 
 class TestAnonymousScope:
-    @each(
-        ("permissions", "warned"),
-        [
+    def test_permissions_that_admit_anybody(self, of_views, subtests):
+        cases = [
             ([], True),
             ([AllowAny], True),
             ([_OnlyObjects], True),
@@ -83,21 +81,21 @@ class TestAnonymousScope:
             ([AllowAny & IsAuthenticated], False),
             ([~IsAuthenticated], False),  # not looked into
             ([_ApiKey], False),  # it may be that nobody gets past it without being somebody
-        ],
-    )
-    def test_permissions_that_admit_anybody(self, of_views, permissions, warned):
-        cls = type("Open", (ProtectedView,), {"permission_classes": permissions})
-        messages = of_views(cls.as_view())
-        assert ids(messages) == ({"W023"} if warned else set())
-        if warned:
-            assert "(post)" in messages[0].obj
+        ]
+        for permissions, warned in cases:
+            with subtests.test(permissions=permissions, warned=warned):
+                cls = type("Open", (ProtectedView,), {"permission_classes": permissions})
+                messages = of_views(cls.as_view())
+                assert ids(messages) == ({"W023"} if warned else set())
+                if warned:
+                    assert "(post)" in messages[0].obj
 
-    @each("scope", GENERIC)
+    @pytest.mark.parametrize("scope", GENERIC)
     def test_a_view_that_authenticates_nobody(self, of_views, settings, scope):
         settings.IDEMPOTENCY = {"SCOPE": scope}
         assert ids(of_views(type("Deaf", (ProtectedView,), {"authentication_classes": ()}).as_view())) == {"W023"}
 
-    @each("mode", ["atomic", "leased", "phased"])
+    @pytest.mark.parametrize("mode", ["atomic", "leased", "phased"])
     def test_allow_anonymous_ends_the_warning_except_in_phased_mode(self, of_views, mode):
         policy = IdempotencyPolicy(allow_anonymous=True, mode=mode)
         cls = type("Open", (ProtectedView,), {"permission_classes": (), "idempotency_policy": policy})
@@ -193,8 +191,8 @@ class TestAnonymousScope:
 
         assert of_views(Choosy.as_view()) == []
 
-    @each("decorator", [property, cached_property])
-    @each("name", ["permission_classes", "authentication_classes"])
+    @pytest.mark.parametrize("decorator", [property, cached_property])
+    @pytest.mark.parametrize("name", ["permission_classes", "authentication_classes"])
     def test_what_a_property_decides_is_not_guessed(self, of_views, name, decorator):
         def decides(view):
             raise AssertionError

@@ -22,7 +22,6 @@ from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
 from tests.support.inside_command import run_inside
-from tests.support.tables import each
 
 from .helpers import LEASED, RouteTo, add_database, by_header, ids, of_views, plain_view, text
 
@@ -97,9 +96,8 @@ class TestDatabases:
         with pytest.raises(SystemCheckError, match="W031"):
             call_command("check", "--deploy", tags=["database"], databases=["default"])
 
-    @each(
-        ("broken", "lacking"),
-        [
+    def test_a_table_that_is_not_what_the_migrations_make(self, cursor, subtests):
+        cases = [
             ("DROP FUNCTION idempotency_take_over_v1", "the function idempotency_take_over_v1"),
             ("DROP TABLE idempotency_key_in_flight", "the table idempotency_key_in_flight"),
             (
@@ -111,15 +109,15 @@ class TestDatabases:
                 "DROP TABLE idempotency_key CASCADE; CREATE TABLE idempotency_key (id uuid PRIMARY KEY)",
                 "the partitioned table idempotency_key,",
             ),
-        ],
-    )
-    def test_a_table_that_is_not_what_the_migrations_make(self, cursor, broken, lacking):
-        with transaction.atomic():
-            cursor.execute(broken)
-            messages = of_database()
-            transaction.set_rollback(True)
-        assert ids(messages) == {"E032"}
-        assert lacking in text(messages)
+        ]
+        for broken, lacking in cases:
+            with subtests.test(broken=broken, lacking=lacking):
+                with transaction.atomic():
+                    cursor.execute(broken)
+                    messages = of_database()
+                    transaction.set_rollback(True)
+                assert ids(messages) == {"E032"}
+                assert lacking in text(messages)
 
     def test_a_table_that_is_missing_does_not_stop_the_migrations_that_make_it(self, cursor):
         cursor.execute("DROP TABLE idempotency_key CASCADE")
@@ -276,7 +274,7 @@ def somebody_sweeps(monkeypatch):
 
 
 @pytest.mark.full
-@each(("retention", "longest"), [(1 / 24, 7), (7, 7), (8.5, 8.5), (30, 30)])
+@pytest.mark.parametrize(("retention", "longest"), [(1 / 24, 7), (7, 7), (8.5, 8.5), (30, 30)])
 def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_refused(
     settings, monkeypatch, retention, longest
 ):

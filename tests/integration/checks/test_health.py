@@ -35,7 +35,6 @@ from tests.support.keys import Keys, new_claim
 from tests.support.outside import held, lapse, takes_keys, takes_no_keys
 from tests.support.partitions import DAY, past, today
 from tests.support.servers import url_of_tests
-from tests.support.tables import each
 from tests.support.walkthrough import REPOSITORY
 from tests.support.workshops import run_once
 
@@ -186,7 +185,7 @@ def test_no_sweep_is_known_of(db):
     assert "W050" in faults(), "of another database"
 
 
-@each("command", ["test", "migrate"])
+@pytest.mark.parametrize("command", ["test", "migrate"])
 def test_nobody_sweeps_where_tests_or_migrations_are_to_run(db, command):
     assert run_inside(command, check_databases, databases=["default"]) == []
 
@@ -336,7 +335,7 @@ def test_it_is_said_until_somebody_has_decided(swept, outside):
 # --- vacuum ---
 
 
-@each(
+@pytest.mark.parametrize(
     ("dead", "vacuumed", "said"),
     [
         (249_999, timedelta(minutes=1), False),

@@ -10,7 +10,6 @@ import pytest
 from django_idempotency.checks import check_operations
 from django_idempotency.core.operations import registry
 from django_idempotency.operations import operation
-from tests.support.tables import each
 
 pytestmark = pytest.mark.django_db
 
@@ -28,7 +27,7 @@ def faults(no_operations):
     return faults
 
 
-@each(
+@pytest.mark.parametrize(
     ("call_timeout", "said"),
     [(timedelta(minutes=14), set()), (timedelta(minutes=15), {"W040"}), (timedelta(hours=1), {"W040"})],
 )
@@ -42,12 +41,12 @@ def test_the_cap_that_counts_is_the_projects(faults, settings):
 
 
 # Three quarters of it, against a lease of 30 s, stale_after of 20 s and a minute until the next sweep.
-@each(("remembered", "said"), [(148, set()), (146, {"W041"}), (1, {"W041"})])
+@pytest.mark.parametrize(("remembered", "said"), [(148, set()), (146, {"W041"}), (1, {"W041"})])
 def test_a_call_that_no_sweeper_reaches_in_time(faults, remembered, said):
     assert faults(downstream_takes_keys=True, downstream_retention=timedelta(seconds=remembered)) == said
 
 
-@each(("kept", "said"), [(timedelta(days=1), set()), (timedelta(hours=23), {"W044"})])
+@pytest.mark.parametrize(("kept", "said"), [(timedelta(days=1), set()), (timedelta(hours=23), {"W044"})])
 def test_a_key_that_another_system_remembers_for_longer(faults, kept, said):
     assert faults(downstream_takes_keys=True, retention=kept) == said
 
@@ -74,7 +73,7 @@ def test_an_operation_that_exceeds_max_retention_is_reported_without_a_traceback
 
 # Half of it, against stale_after of 20 s and a minute until the next sweep.
 @pytest.mark.wide
-@each(("kept", "said"), [(160, set()), (159, {"W061"})])
+@pytest.mark.parametrize(("kept", "said"), [(160, set()), (159, {"W061"})])
 def test_a_record_that_may_expire_while_its_client_waits(faults, kept, said):
     assert faults(retention=timedelta(seconds=kept)) == said
 

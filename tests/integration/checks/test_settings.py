@@ -19,7 +19,6 @@ from django_idempotency.checks import check_databases, check_deployment, check_s
 from django_idempotency.http import idempotent_view
 from django_idempotency.routers import KeyRouter
 from tests.support.recipes import run_recipe
-from tests.support.tables import each
 
 from .helpers import LEASED, RouteTo, add_database, by_header, ids, of_views, plain_view, text
 
@@ -36,9 +35,8 @@ class TestSettings:
         assert "'RETENTON'" in message.msg
         assert message.hint == "Did you mean 'RETENTION'?"
 
-    @each(
-        "wrong",
-        [
+    def test_a_wrong_value_is_an_error_and_nothing_else_stumbles_over_it(self, settings, subtests):
+        cases = [
             {"LEASE": "soon"},
             {"MODE": []},
             {"DATABASES": ("nowhere",)},
@@ -47,12 +45,12 @@ class TestSettings:
             {5: 5},
             "none",
             None,
-        ],
-    )
-    def test_a_wrong_value_is_an_error_and_nothing_else_stumbles_over_it(self, settings, wrong):
-        settings.IDEMPOTENCY = wrong
-        assert ids(check_settings()) == {"E001"}
-        assert check_views() == check_deployment() == check_databases(databases=["default"]) == []
+        ]
+        for wrong in cases:
+            with subtests.test(wrong=wrong):
+                settings.IDEMPOTENCY = wrong
+                assert ids(check_settings()) == {"E001"}
+                assert check_views() == check_deployment() == check_databases(databases=["default"]) == []
 
     def test_check_fails_by_it(self, settings):
         settings.IDEMPOTENCY = {"LEASE": "soon"}

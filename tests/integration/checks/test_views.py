@@ -34,7 +34,6 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.routers import KeyRouter
 from example_project.payments.models import Account
 from tests.support.recipes import run_recipe
-from tests.support.tables import each
 
 from .helpers import (
     Holder,
@@ -115,7 +114,7 @@ class TestNotInForce:
         assert ids(messages) == {"E020"}
         assert messages[0].obj.endswith("Things.act")
 
-    @each("hide", [bare, Holder, partial, many])
+    @pytest.mark.parametrize("hide", [bare, Holder, partial, many])
     def test_a_mark_that_another_decorator_hides(self, of_views, hide):
         cls = marked((IdempotencyMixin, APIView))
         cls.post = hide(cls.post)
@@ -133,7 +132,7 @@ class TestNotInForce:
         assert ids([message]) == {"E020"}
         assert message.hint == "Put @idempotent above @api_view."
 
-    @each("hide", [bare, polite, csrf_exempt, Holder])
+    @pytest.mark.parametrize("hide", [bare, polite, csrf_exempt, Holder])
     def test_a_mark_on_a_plain_view(self, of_views, hide):
         messages = of_views(hide(idempotent(lambda request: HttpResponse())), marked((View,)).as_view())
         assert len(faulty_views()) == 2
@@ -197,7 +196,7 @@ class TestPolicies:
     def test_a_route_that_brings_something_else_than_a_policy(self, of_views):
         assert ids(of_views(ProtectedView.as_view(idempotency_policy={"required": False}))) == {"E021"}
 
-    @each(
+    @pytest.mark.parametrize(
         ("rules", "statuses"),
         [
             (OutcomeRules(by_status=dict.fromkeys((202, 204, 400), Decision.RELEASE)), "202 or 204"),

@@ -21,7 +21,6 @@ from rest_framework.views import APIView
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view, validation
-from tests.support.tables import each
 
 
 def bare(view):
@@ -216,7 +215,9 @@ def test_what_a_decorator_has_changed_in_place_stays():
     assert (protected.role, protected.view_initkwargs) == ("staff", {"permission_classes": [IsAdminUser]})
 
 
-@each("hidden", [{"idempotency_policy": IdempotencyPolicy(required=False)}, {"get_idempotency_scope": lambda *_: "a"}])
+@pytest.mark.parametrize(
+    "hidden", [{"idempotency_policy": IdempotencyPolicy(required=False)}, {"get_idempotency_scope": lambda *_: "a"}]
+)
 def test_the_mixin_does_not_hide_what_a_later_base_class_says_about_keys(hidden):
     base = type("AccountView", (APIView,), hidden)
     with pytest.raises(TypeError, match=f"hides its {next(iter(hidden))}. Let AccountView inherit"):
