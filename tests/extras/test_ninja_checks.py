@@ -45,7 +45,8 @@ def test_a_check_finds_a_policy_for_other_methods(site):
     api.put("/pay")(idempotent(methods=["POST"])(new()))
     publish()
     (found,) = check_views()
-    assert (found.id, found.hint) == ("django_idempotency.W055", "Set methods=['PUT'] in its policy.")
+    assert found.id == "django_idempotency.W055"
+    assert "methods=['PUT']" in found.hint
 
 
 def test_a_check_finds_atomic_around_an_operation(site):

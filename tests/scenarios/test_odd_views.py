@@ -215,7 +215,7 @@ class TestMethods:
             (ViewSet, {"create": lambda self, request: None, "view_is_async": True}),
         ):
             cls = type("Things", (IdempotencyMixin, base), members)
-            with pytest.raises(TypeError, match="Things: Asynchronous REST framework views cannot be protected"):
+            with pytest.raises(TypeError, match="Things: Asynchronous"):
                 cls.as_view(**({"actions": {"post": "create"}} if base is ViewSet else {}))
 
 

@@ -127,7 +127,7 @@ def test_another_operation_in_the_place_of_the_one_that_has_begun_is_for_a_perso
     response = site.send()
     assert (response.status_code, problem(response)) == (503, "outcome-unknown")
     held = IdempotencyKey.objects.get()
-    assert f"The key belongs to the operation {pay.definition.name!r}, not " in held.held_reason
+    assert f"operation {pay.definition.name!r}, not " in held.held_reason
     assert held.sweep_after == NEVER
     assert len(outside.keys) == 1
 

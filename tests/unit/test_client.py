@@ -171,7 +171,7 @@ class TestBodies:
             server = FailsOnce(error)
             assert upload(server, body, by_transport=by_transport) == (error or 503)
             assert [b"order" in each for each in server.bodies] == [True]
-        assert caplog.text.count("Pass the body as bytes") == 4
+        assert caplog.text.count("read only once") == 4
 
     def test_a_body_that_can_be_read_again_is_repeated_unchanged(self, waits, error, by_transport):
         form = {"files": {"a": BytesIO(b"order"), "b": b"more"}, "data": {"c": "d"}}

@@ -117,9 +117,7 @@ def test_the_reason_of_an_outage_is_for_the_log_alone():
 
 
 def test_a_reason_is_told_to_the_client_where_the_client_can_mend_it():
-    assert errors.MalformedKey("it is longer than 255 characters").detail == (
-        "The idempotency key is malformed: it is longer than 255 characters."
-    )
+    assert errors.MalformedKey("it is too long").detail == f"{errors.MalformedKey.title}: it is too long."
     assert "Idempotency-Key" in errors.MissingKey("the Idempotency-Key header").detail
 
 

@@ -103,7 +103,7 @@ def test_what_a_decorator_makes_of_one_function_needs_a_name_each():
         return wraps(invoice)(lambda order: kind)
 
     once(key="{order}", name="unit.booked")(booked_as("charge"))
-    with pytest.raises(PolicyError, match="Give each its own name"):
+    with pytest.raises(PolicyError, match="both named"):
         once(key="{order}", name="unit.booked")(booked_as("refund"))
 
 
@@ -124,7 +124,7 @@ def test_two_handlers_of_one_module_need_a_name_each(tmp_path, monkeypatch):
     module.write_text(f"\n\n{module.read_text()}")
     reload(handlers)
     module.write_text(module.read_text() + handler)
-    with pytest.raises(PolicyError, match="Give each its own name"):
+    with pytest.raises(PolicyError, match="both named"):
         reload(handlers)
 
 
@@ -134,7 +134,7 @@ def test_two_plugins_with_one_module_name_need_a_name_each(tmp_path):
         plugin.parent.mkdir()
         plugin.write_text("from django_idempotency.functions import once\n@once(key='{event}')\ndef run(event): ...\n")
     run_path(f"{tmp_path}/first/plugin_of_shop.py", run_name="plugin_of_shop")
-    with pytest.raises(PolicyError, match="Give each its own name"):
+    with pytest.raises(PolicyError, match="both named"):
         run_path(f"{tmp_path}/second/plugin_of_shop.py", run_name="plugin_of_shop")
 
 

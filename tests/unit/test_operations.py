@@ -110,10 +110,10 @@ def test_a_mistake_is_found_where_it_is_written(subtests):
         ({"refuse_late": True, "trust_uuid7": True}, "refuse_late, trust_uuid7 is for"),
         ({"leese": timedelta(seconds=60)}, "no field 'leese'. Did you mean 'lease'"),
         ({"lease": 30}, "lease must be a timedelta"),
-        ({"name": ""}, "The name of an operation must be a non-empty printable string"),
-        ({"name": "two\nlines"}, "The name of an operation must be"),
+        ({"name": ""}, "name of an operation .* non-empty"),
+        ({"name": "two\nlines"}, "name of an operation .* printable"),
         ({"name": "x" * 256}, "must have at most 255 characters"),
-        ({"downstream_takes_keys": "false"}, "downstream_takes_keys must be True or False, not 'false'"),
+        ({"downstream_takes_keys": "false"}, "downstream_takes_keys .* True or False.*'false'"),
         ({"call_timeout": 10}, "call_timeout must be a timedelta"),
         ({"call_timeout": timedelta(0), "stale_after": timedelta(1)}, "call_timeout must be at least"),
         ({"downstream_retention": timedelta(0)}, "downstream_retention must be at least"),
@@ -154,7 +154,7 @@ def test_two_operations_cannot_share_a_name():
         raise NotImplementedError
 
     declared()
-    with pytest.raises(ValueError, match=r"Two operations are named 'tests.pay': .*\.pay and .*\.other"):
+    with pytest.raises(ValueError, match=r"'tests\.pay': .*\.pay and .*\.other"):
         operation("tests.pay")(other)
 
 

@@ -108,4 +108,5 @@ def test_a_project_can_show_problems_on_a_page_of_its_own(settings):
     backend = "django.template.backends.django.DjangoTemplates"
     settings.TEMPLATES = [{"BACKEND": backend, "OPTIONS": {"loaders": loaders}}]
     shown = problem_response(errors.MalformedKey("it has <script>"), html=True).content.decode()
-    assert shown.startswith("<h1>The idempotency key is malformed</h1> The idempotency key is malformed: it has &lt;")
+    title = errors.MalformedKey.title
+    assert shown.startswith(f"<h1>{title}</h1> {title}: it has &lt;")

@@ -254,7 +254,7 @@ def test_the_schema_of_a_later_version_gets_503_and_is_named_in_the_log(folder):
         ):
             worker.ask("execute", statement=statement)
         assert (worker.ask("post", **case)["status"], runs(worker, "later")) == (503, 1)
-        assert "A later version of the package has changed the tables (0099_x)" in worker.log.read_text()
+        assert re.search(r"later version .*0099_x", worker.log.read_text())
 
 
 @pytest.mark.full

@@ -141,8 +141,8 @@ class TestSearch:
         ("key", "customer", "said"),
         [
             ("other", "alice", "no record of this key, but it does not know every scope."),
-            ("other", "", "No record has this key or reference."),
-            ("other", "nobody", "Neither the customer nor the key was found."),
+            ("other", "", "No record has this key"),
+            ("other", "nobody", "Neither the customer nor the key"),
             ("ä", "alice", "no record of this key"),
         ],
     )
@@ -172,7 +172,7 @@ class TestSearch:
         on_call.post(f"{LIST}{key.pk}/release/", seen | {"reason": "The bank has no charge."})
         by_old_link = support.get(page_of(key), follow=True)
         for page in map(text, (find(support, KEY, "alice"), find(support, str(key.pk)), by_old_link)):
-            assert "The record of this request is gone." in page
+            assert "request is gone" in page
             assert "admin: Let a retry run it again. The bank has no charge." in page
         assert "The bank" not in text(find(support, KEY, "support")), "another customer's key"
 

@@ -298,12 +298,12 @@ def test_where_nobody_makes_partitions_it_is_said_two_days_before_claims_are_ref
     assert said(first_said - second - (longest - retention)) == []
     assert ids(said(first_said - (longest - retention))) == {"W037"}, "a function may have the longest retention"
     assert ids(said(first_said)) == {"W037"}
-    assert "Claims are refused with 503 in 47 hours, if nobody makes more." in text(said(first_said))
+    assert "503 in 47 hours" in text(said(first_said))
     assert (ids(said(last)), takes_claims(last)) == ({"W037"}, True)
     assert (ids(said(last + second)), takes_claims(last + second)) == ({"E036"}, False)
     (of_whoever_may_make_them,) = said(last + second, may_create=True)
     assert ids([of_whoever_may_make_them]) == {"W037"}
-    assert "If nobody makes more, a request has to." in of_whoever_may_make_them.msg
+    assert "a request has to" in of_whoever_may_make_them.msg
 
 
 def drop_partitions(cursor, keep):

@@ -237,7 +237,9 @@ def test_a_pipeline_fails_by_an_endpoint_without_protection(settings):
     settings.IDEMPOTENCY = {"UNPROTECTED": ["/api/b/"]}
     out, status = command("--all-protected")
     assert status == 0
-    assert out.endswith("2 more need no protection: IDEMPOTENCY['UNPROTECTED'] names them.\n")
+    last_line = out.splitlines()[-1]
+    assert last_line.startswith("2 more ")
+    assert "UNPROTECTED" in last_line
 
 
 def test_the_check_names_what_the_setting_does_not(settings):

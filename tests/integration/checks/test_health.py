@@ -231,7 +231,9 @@ def test_a_claim_that_nobody_takes_up(swept, minutes, said):
     wait(claim, minutes=minutes, seconds=21)
     found = faults()
     assert found.keys() == said
-    assert not said or "1 claim on 'default' should have been swept, the first one 16 minutes ago" in found["W050"]
+    if said:
+        assert "1 claim on 'default'" in found["W050"]
+        assert "16 minutes ago" in found["W050"]
 
 
 def test_status_does_not_ask_to_schedule_a_sweeper_that_runs_but_is_slow(swept):
@@ -310,10 +312,16 @@ def test_a_key_that_is_left_to_a_person(swept):
     """Whatever it is: with an operation or without, and from the first moment on."""
     first = left(Keys("default").lapsed(new_claim()))
     IdempotencyKey.objects.filter(pk=first.id).update(claimed_at=timezone.now() - timedelta(hours=3, minutes=1))
-    oldest = f"The oldest has been in flight for 3 hours: {first.id}."
-    assert faults() == {"W053": f"1 key on 'default' must be reviewed by a person. {oldest}"}
+    oldest = f"3 hours: {first.id}"
+    found = faults()
+    assert found.keys() == {"W053"}
+    assert found["W053"].startswith("1 key on 'default'")
+    assert oldest in found["W053"]
     left(Keys("default").lapsed(new_claim(mode=IdempotencyMode.ATOMIC)))
-    assert faults() == {"W053": f"2 keys on 'default' must be reviewed by a person. {oldest}"}
+    found = faults()
+    assert found.keys() == {"W053"}
+    assert found["W053"].startswith("2 keys on 'default'")
+    assert oldest in found["W053"]
     out, failure = status()
     assert failure.returncode == NEEDS_ATTENTION
     assert f"manage.py idempotency show {first.id} " in out

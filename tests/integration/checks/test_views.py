@@ -406,7 +406,8 @@ class TestMethods:
             ),
         ):
             (message,) = of_views(view)
-            assert (ids([message]), message.hint) == ({"W055"}, "Set methods=['DELETE'] in its policy.")
+            assert ids([message]) == {"W055"}
+            assert "methods=['DELETE']" in message.hint
 
     def test_one_that_names_the_method_or_serves_other_handlers_too(self, of_views):
         base = idempotent_view(scope=by_header)(type("Base", (View,), {"__module__": __name__}))

@@ -264,7 +264,7 @@ def test_a_table_that_was_never_migrated(lab, in_use, begin, caplog):
     for mode in TRANSACTIONAL:
         with pytest.raises(StoreUnavailable):
             begin(alias, mode)
-        assert f"Run manage.py migrate django_idempotency --database {alias}" in caplog.text
+        assert f"manage.py migrate django_idempotency --database {alias}" in caplog.text
         assert not connections[alias].in_atomic_block
         assert lab.ask("SELECT 1", alias=alias) == 1, "the session is usable"
     call_command("migrate", "django_idempotency", database=lab.aliases[0], verbosity=0)

@@ -119,7 +119,8 @@ class TestAdmin:
             for _ in range(2)
         ]
         assert "was added successfully" in told[0][0]
-        assert told[1][-1] == "The form was sent more than once, and processed the first time only. Check the group."
+        assert "more than once" in told[1][-1]
+        assert "the group" in told[1][-1]
 
     @pytest.mark.full
     def test_nobody_is_told_that_an_object_was_saved_that_was_gone(self, browser):

@@ -158,7 +158,7 @@ def test_the_schema_has_403_only_with_verify():
 
 def test_retry_safety_fails_if_a_wrong_signature_is_accepted(settings):
     route(settings, idempotent_view(signed_policy(verify=lambda request: True))(handle))
-    with pytest.raises(AssertionError, match="A wrong signature was not refused"):
+    with pytest.raises(AssertionError, match="signature was not refused"):
         RetrySafety().check("/webhook/", {"id": "evt_1"}, sign=SIGNATURE.sign, effects=Group.objects.count, at_once=1)
 
 

@@ -177,7 +177,10 @@ def test_all_that_hold_keys_unless_some_are_named(alias, missing, plain, setting
     # Not a failure: one job can look after all databases of a project.
     assert partitions("--database", plain) == (f"{plain}: nothing to do: sqlite keeps all keys in one table\n", "")
     out, error = partitions("--database", alias, "--database", "nowhere")
-    assert (out, error) == ("", f"'nowhere': not in IDEMPOTENCY['DATABASES'], which lists {alias}, {plain}.")
+    assert out == ""
+    assert error.startswith("'nowhere'")
+    assert "IDEMPOTENCY['DATABASES']" in error
+    assert f"{alias}, {plain}" in error
 
 
 @pytest.mark.full

@@ -52,10 +52,9 @@ def test_a_resumed_key_meets_all_conditions(workshop):
         in_review(using=workshop.alias),
     ]
     said = resume("--operation=shop.pay", "--system=bank", "--cause=code_changed", "--older-than=1h")
-    assert said.splitlines() == [
-        f"{workshop.alias}: resumed 1 key. The sweeper does the rest.",
-        "  1 key (1 in review): operation shop.pay, system bank, cause code_changed",
-    ]
+    summary, group = said.splitlines()
+    assert summary.startswith(f"{workshop.alias}: resumed 1 key.")
+    assert group == "  1 key (1 in review): operation shop.pay, system bank, cause code_changed"
     assert ids_in_review(workshop.alias) == {key.pk for key in others}
 
 

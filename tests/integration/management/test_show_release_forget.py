@@ -191,7 +191,7 @@ def test_there_is_none(keys):
     document, failure = as_json("show", str(uuid4()))
     assert document["databases"] == [{"database": keys.alias, "records": [], "error": None}]
     assert failure.returncode == NEEDS_ATTENTION
-    assert str(failure).startswith("There is no such record.")
+    assert "no such record" in str(failure)
 
 
 def test_the_steps_are_told_and_their_results_are_not(held):

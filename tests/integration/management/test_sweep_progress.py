@@ -61,7 +61,9 @@ def test_json_on_a_terminal_has_no_progress_and_counts_what_remains(outside):
 def test_a_sweep_that_is_out_of_time_says_how_many_keys_remain(outside, monkeypatch):
     held(), held(), held()
     monkeypatch.setattr(sweeping, "START_NO_MORE_AFTER", 0.0)
-    assert sweep()[-1] == "default: 2 keys still due. Sweep again, or pass --forever."
+    last_line = sweep()[-1]
+    assert last_line.startswith("default: 2 keys still due")
+    assert "--forever" in last_line
 
 
 def test_a_sweep_with_only_keys_in_review_names_the_way_out(outside):

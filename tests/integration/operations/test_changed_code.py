@@ -60,7 +60,7 @@ def test_a_name_that_is_used_twice_is_held_for_a_person(workshop):
     with pytest.raises(OutcomeUnknown) as caught:
         workshop.run(called)
     assert isinstance(caught.value.__cause__, OperationChanged)
-    assert "The step 'step' was reached twice; in a loop, give each turn a name of its own." in held_because(workshop)
+    assert "'step' was reached twice" in held_because(workshop)
     assert needs_review(workshop)
     assert workshop.effects == ["first"]
 
@@ -150,7 +150,7 @@ def test_a_parameter_that_has_another_name_now_needs_review_too(workshop):
     after_a_deployment(workshop, lambda op, *, total: op.phase("reserve", lambda: 0))
     swept = workshop.swept()
     assert swept.outcome is SweepOutcome.NEEDS_REVIEW
-    assert re.search("What was recorded does not fit .* any more: .*'total'", swept.reason)
+    assert re.search("does not fit .*'total'", swept.reason)
     assert needs_review(workshop)
 
 

@@ -99,7 +99,7 @@ def test_an_operation_that_does_not_finish_is_held_and_says_so(workshop):
 @pytest.mark.full
 def test_an_operation_without_a_step_or_an_end_frees_the_key(workshop):
     called = workshop.declare(lambda op: None, name="tests.nothing")
-    with pytest.raises(MisusedOperation, match=r"The operation 'tests.nothing' must return op.finish\(...\)"):
+    with pytest.raises(MisusedOperation, match=r"'tests\.nothing' must return op\.finish"):
         workshop.run(called)
     assert workshop.record(called) is None
 

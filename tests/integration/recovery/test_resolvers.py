@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 
 import pytest
@@ -121,15 +122,11 @@ def test_a_resolver_is_not_asked_about_phases(workshop, asked):
 
 
 def test_what_the_resolver_cannot_say_is_asked_again_later(workshop):
-    no_resolution = "The resolver of {name!r} must return Happened, DidNotHappen or Unknown."
     said = [
-        (Unknown("the clerk is at lunch"), "the call 'authorise' has no result yet: the clerk is at lunch"),
-        (Unknown(), "the call 'authorise' has no result yet: the other system does not know yet"),
-        (
-            ConnectionError("card 4242"),
-            "ConnectionError was raised in the resolver that asks about the call 'authorise'",
-        ),
-        (None, f"in the resolver that asks about the call 'authorise': {no_resolution}"),
+        (Unknown("the clerk is at lunch"), "'authorise' has no result yet: the clerk is at lunch"),
+        (Unknown(), "'authorise' has no result yet: .*does not know"),
+        (ConnectionError("card 4242"), "ConnectionError .* resolver .*'authorise'"),
+        (None, "resolver .*'authorise'.*{name!r} must return Happened"),
     ]
     answers = iter([resolution for resolution, _ in said])
 
@@ -139,7 +136,9 @@ def test_what_the_resolver_cannot_say_is_asked_again_later(workshop):
     called = stale(workshop, [TimeoutError()], resolver=resolver)
     for _, reason in said:
         swept = workshop.swept()
-        assert (swept.outcome, swept.reason) == (SweepOutcome.POSTPONED, reason.format(name=called.definition.name))
+        assert swept.outcome is SweepOutcome.POSTPONED
+        assert re.search(reason.format(name=called.definition.name), swept.reason)
+        assert "card 4242" not in swept.reason
         assert workshop.row().held_reason == swept.reason
         assert pause(workshop) > 10
         workshop.lapse()

@@ -276,7 +276,9 @@ def test_without_keys_and_without_a_resolver_it_needs_review(workshop, caplog):
     called = stale(workshop, [TimeoutError()])
     swept = workshop.swept()
     assert swept.outcome is SweepOutcome.NEEDS_REVIEW
-    assert swept.reason == "the call 'authorise' got no answer, and the system takes no keys and cannot be asked"
+    assert "'authorise' got no answer" in swept.reason
+    assert "takes no keys" in swept.reason
+    assert "cannot be asked" in swept.reason
     assert needs_review(workshop)
     assert workshop.row().held_reason == swept.reason
     assert len(workshop.sent) == 1

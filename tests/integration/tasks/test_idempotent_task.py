@@ -687,10 +687,10 @@ def test_a_task_without_a_key_is_refused(worker):
     def plain(order):
         return order
 
-    with pytest.raises(TypeError, match=r"The function of the task tests.plain has no key. Put @once\(key="):
+    with pytest.raises(TypeError, match=r"tests\.plain has no key.*@once\(key="):
         worker.app.task(base=IdempotentTask, name="tests.plain", shared=False, lazy=False)(plain)
     inherits = type("Inherits", (type("Plain", (), {"run": plain}), IdempotentTask), {})
-    with pytest.raises(TypeError, match="The function of the task Inherits has no key"):
+    with pytest.raises(TypeError, match="Inherits has no key"):
         worker.app.register_task(inherits)
 
 

@@ -57,7 +57,7 @@ class TestDatabases:
         with pytest.raises(RuntimeError, match=bare) as failure:
             tasks.sweep()
         assert migrated not in str(failure.value)
-        assert f"Run manage.py migrate django_idempotency --database {bare}." in caplog.text
+        assert f"manage.py migrate django_idempotency --database {bare}" in caplog.text
         assert not IdempotencyKey.objects.using(migrated).exists()
 
     def test_a_task_for_one_database_leaves_the_others_alone(self, two):

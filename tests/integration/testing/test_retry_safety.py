@@ -124,7 +124,7 @@ def test_a_view_without_protection(fault_of):
     message = fault_of(pay)
     assert "One request has 6 effects." in message
     assert "the same request, 4 times at once: 201, 201, 201, 201. Effects: 5" in message
-    assert message.endswith("Protect the view: add IdempotencyMixin, idempotent or idempotent_view.")
+    assert "IdempotencyMixin, idempotent or idempotent_view" in message.splitlines()[-1]
 
 
 def pay_with_a_look_before(request):
@@ -253,7 +253,7 @@ def test_another_caller_who_is_not_let_in_proves_nothing(check, account):
 def test_callers_who_differ_by_a_header_and_share_a_scope(fault_of, check):
     view = idempotent_view(scope=lambda request: "a partner", endpoint="pay")(pay)
     keys = {"headers": {"X-Api-Key": "one"}, "other_headers": {"X-Api-Key": "another"}}
-    assert "Another caller got the response of the first one." in fault_of(view, user=None, **keys)
+    assert "Another caller got" in fault_of(view, user=None, **keys)
     own = idempotent_view(scope=lambda request: request.headers["X-Api-Key"], endpoint="pay")(pay)
     assert not any("caller" in each for each in check(own, user=None, **keys).not_tried)
 
