@@ -238,7 +238,7 @@ class Content:
     """What is compared of a request.
 
     :param method: keeps the methods of an endpoint apart that has a name of its own.
-    :param url_kwargs: the path, and the arguments of the view.
+    :param url_kwargs: the arguments of the view, and the address: see :func:`is_part_of_address`.
     :param query: the query string as sent, one character a byte or percent-encoded.
     :param principal: the caller. If several callers share a scope, none gets the response of another.
     :param headers: pairs of name and value. Only those that the rules name are compared.
@@ -271,8 +271,16 @@ class Content:
 
     def without_payload(self) -> Content:
         """Return only who has sent this where. An argument of the view may be the parsed body, so none is kept."""
-        address = {name: value for name, value in self.url_kwargs.items() if name.startswith("the ")}
+        address = {name: value for name, value in self.url_kwargs.items() if is_part_of_address(name)}
         return replace(self, body=EmptyBody(), url_kwargs=address)
+
+
+def is_part_of_address(name: str) -> bool:
+    """Return whether an entry of ``Content.url_kwargs`` is our own, and not an argument of the view.
+
+    Ours are "the path", "the site", "the schema" and "the database". The name of an argument has no space.
+    """
+    return name.startswith("the ")
 
 
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
