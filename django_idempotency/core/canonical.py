@@ -6,7 +6,7 @@ import json
 import re
 from contextlib import suppress
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 from . import fast_json
 from .json_numbers import may_be_rounded
@@ -44,24 +44,25 @@ def canonical_json(value: JsonValue) -> bytes:
         raise ValueError("the nesting is beyond what Python writes") from error
 
 
-def canonicalize(raw: bytes) -> bytes:
+def canonicalize(raw: bytes) -> tuple[bytes, JsonValue]:
     """Return ``canonical_json(parse_exactly(raw))``, if possible without a call for each object and number.
 
+    :returns: that text, and the value as ``json.loads`` returns it. The value is None if ``parse_exactly`` was needed.
     :raises ValueError: as those two do.
     """
     has_escapes = b"\\" in raw  # Most texts have none, and one byte is quick to find.
     if has_escapes and _ESCAPED_COLON.search(raw):  # It would spoil the count in _has_valid_names().
-        return canonical_json(parse_exactly(raw))
-    text = None
-    if len(raw) >= _SMALLEST_FOR_MSGSPEC:
-        text = fast_json.rewrite(raw)
-    if text is None and not may_be_rounded(raw):
-        with suppress(RecursionError):
-            value = json.loads(raw.decode())
+        return canonical_json(parse_exactly(raw)), None
+    text, value = None, None
+    if len(raw) >= _SMALLEST_FOR_MSGSPEC and (rewritten := fast_json.rewrite(raw)):
+        text, value = rewritten
+    elif not may_be_rounded(raw):
+        with suppress(RecursionError, FloatingPointError):
+            value = _STRICT_DECODER.decode(raw.decode())
             text = _ENCODER.encode(value).encode()
     if text is not None and _has_valid_names(raw, text):
-        return text
-    return canonical_json(parse_exactly(raw))
+        return text, value
+    return canonical_json(parse_exactly(raw)), None
 
 
 def _has_valid_names(raw: bytes, rewritten: bytes) -> bool:
@@ -101,5 +102,11 @@ def _parse_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
     return value
 
 
+def _refuse_constant(name: str) -> NoReturn:
+    """Leave NaN and Infinity to :func:`parse_exactly`, because some parsers read them and others refuse them."""
+    raise FloatingPointError(name)
+
+
+_STRICT_DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
 _DECODER = json.JSONDecoder(parse_float=_parse_number, object_pairs_hook=_parse_object)
 _ENCODER = json.JSONEncoder(check_circular=False, sort_keys=True, separators=(",", ":"))

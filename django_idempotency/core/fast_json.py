@@ -13,6 +13,7 @@ import logging
 import re
 from collections.abc import Iterator
 from functools import cache
+from typing import Any
 
 from .json_numbers import has_only_plain_numbers
 
@@ -36,8 +37,11 @@ _PROBE = r"""{
 """Has the choices that another version of msgspec could make differently."""
 
 
-def rewrite(raw: bytes) -> bytes | None:
-    """Return the text as ``json`` writes it, sorted and without white space. None if ``json`` has to do that itself."""
+def rewrite(raw: bytes) -> tuple[bytes, Any] | None:
+    """Return the text as ``json`` writes it, sorted and without white space, and the value as ``json`` reads it.
+
+    None if ``json`` has to do that itself.
+    """
     if not is_available():
         return None
     if _has_much_to_escape(raw):
@@ -47,13 +51,15 @@ def rewrite(raw: bytes) -> bytes | None:
 
 @cache
 def is_available() -> bool:
-    """Return whether msgspec is installed, in a version that writes the probe as ``json`` does."""
+    """Return whether msgspec is installed, in a version that reads and writes the probe as ``json`` does."""
     try:
         import msgspec
     except ImportError:
         return False
-    expected = json.dumps(json.loads(_PROBE), sort_keys=True, separators=(",", ":"))
-    if _rewrite_with_msgspec(_PROBE) == expected.encode():
+    value = json.loads(_PROBE)
+    text = json.dumps(value, sort_keys=True, separators=(",", ":"))
+    expected = (text.encode(), value)
+    if repr(_rewrite_with_msgspec(_PROBE)) == repr(expected):  # To ==, the order of names means nothing.
         return True
     logger.warning(
         "msgspec %s does not write JSON as fingerprints need it, so it is not used. Fingerprints stay the same, but "
@@ -71,7 +77,7 @@ def _has_much_to_escape(raw: bytes) -> bool:
     return in_utf8 + in_escapes > len(sample) / 4
 
 
-def _rewrite_with_msgspec(raw: bytes) -> bytes | None:
+def _rewrite_with_msgspec(raw: bytes) -> tuple[bytes, Any] | None:
     import msgspec
 
     # With many floats, one search of the text is faster than a call for each.
@@ -84,8 +90,7 @@ def _rewrite_with_msgspec(raw: bytes) -> bytes | None:
         return None
     if _is_too_deep(value):
         return None
-    del value  # It takes several times the memory of the text.
-    return _escape_like_json(text)
+    return _escape_like_json(text), value
 
 
 def _read_float(lexeme: str) -> float:

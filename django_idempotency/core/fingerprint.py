@@ -192,6 +192,7 @@ class JsonBody:
     raw: bytes
     media_type: MediaType = ()
     unparsed: OpaqueBody | None = None  # of a large one; see Content.as_unparsed
+    canonical_sha256: str | None = None  # if it is known already; see parse_ahead
 
 
 @dataclass(frozen=True, repr=False)
@@ -333,8 +334,8 @@ def _describe_body(body: Body, rules: FingerprintRules) -> JsonValue:
     match body:
         case EmptyBody(media_type):
             return [media_type, "empty"]
-        case JsonBody(raw, media_type):
-            return [media_type, *_describe_json(raw, rules)]
+        case JsonBody():
+            return [body.media_type, *_describe_json(body, rules)]
         case FormBody(fields, media_type):
             return [media_type, "form", _describe_fields(fields, rules)]
         case MultipartBody(fields, files, media_type):
@@ -345,17 +346,33 @@ def _describe_body(body: Body, rules: FingerprintRules) -> JsonValue:
             return [media_type, "bytes", sha256]
 
 
-def _describe_json(raw: bytes, rules: FingerprintRules) -> tuple[str, str]:
+def _describe_json(body: JsonBody, rules: FingerprintRules) -> tuple[str, str]:
     """Compare the value of the body. If it is no valid JSON, compare its bytes: the view decides what to do with it."""
     try:
         if rules.include or rules.exclude:
-            compared = rules.prune(parse_exactly(raw))
+            compared = rules.prune(parse_exactly(body.raw))
             text = canonical_json(compared)
+        elif body.canonical_sha256:
+            return "json", body.canonical_sha256
         else:
-            text = canonicalize(raw)
+            text, _ = canonicalize(body.raw)
         return "json", hashlib.sha256(text).hexdigest()
     except ValueError:
-        return "bytes", hashlib.sha256(raw).hexdigest()
+        return "bytes", hashlib.sha256(body.raw).hexdigest()
+
+
+def parse_ahead(body: JsonBody, rules: FingerprintRules) -> tuple[JsonBody, JsonValue]:
+    """Return the body with what its fingerprint needs, and its value or None, as :func:`canonicalize` does.
+
+    The body does not refer to the value, so the caller may change that.
+    """
+    if rules.include or rules.exclude:
+        return body, None  # These compare only a part of the value.
+    try:
+        text, value = canonicalize(body.raw)
+    except ValueError:
+        return body, None
+    return replace(body, canonical_sha256=hashlib.sha256(text).hexdigest()), value
 
 
 _TOKENS = frozenset({"csrfmiddlewaretoken", "g-recaptcha-response", "h-captcha-response", "cf-turnstile-response"})

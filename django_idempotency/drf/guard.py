@@ -23,8 +23,9 @@ from rest_framework.request import Request
 from rest_framework.views import APIView
 
 from ..claims.claim import find_current_claim
+from ..claims.claiming import KeyedRequest
 from ..core.errors import IdempotencyError, MalformedKey, TransactionConflict
-from ..core.fingerprint import Content
+from ..core.fingerprint import Content, JsonBody
 from ..core.keys import check_sent_key
 from ..core.policy import UNSAFE_METHODS, ResolvedPolicy
 from ..core.scope import endpoint_name
@@ -40,6 +41,7 @@ from ..storage.errors import is_connection_failure
 from .api_keys import name_api_key
 from .compact import with_compact_records
 from .hooks import Hooks, overrides, read_view_content
+from .parsing import SMALLEST_SHARED, SharedBody
 from .policies import actions_of, find_plan
 from .responses import (
     DENIALS,
@@ -74,6 +76,7 @@ class Guard(FrameworkAdapter):
     """
 
     put_result = staticmethod(put_result)
+    _shared_body: SharedBody | None = None
 
     def __init__(
         self,
@@ -140,6 +143,8 @@ class Guard(FrameworkAdapter):
     def restore_view(self) -> None:
         """Remove the patches. An outer ``dispatch`` may call the same view instance again, with a new guard."""
         self._claim_error = TransactionConflict  # Break the reference cycle through the traceback.
+        if self._shared_body:
+            self._shared_body.forget()  # The request is part of a reference cycle, and outlives its response.
         for name in self._patched:
             vars(self._view).pop(name, None)
             if name in self._original_attributes:
@@ -171,6 +176,13 @@ class Guard(FrameworkAdapter):
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
         return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
+
+    def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:
+        super().prepare_claim(plan, keyed)
+        body = keyed.content.body
+        if isinstance(body, JsonBody) and len(body.raw) >= SMALLEST_SHARED:
+            self._shared_body = SharedBody(self.view_request, plan)
+            keyed.content = replace(keyed.content, body=self._shared_body.parse_for_fingerprint(body))
 
     def _dispatch(self, dispatch: Handler, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> HttpResponseBase:
         view = self._view

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from django.http import HttpRequest
+from rest_framework.parsers import JSONParser
 from rest_framework.permissions import AND, OR, OperandHolder
 from rest_framework.request import Request, clone_request
 
@@ -27,6 +28,19 @@ def evaluate_permission(permission: Any, holds: Callable[[Any], bool]) -> bool:
         return holds(permission)
     results = (evaluate_permission(each, holds) for each in operands)
     return any(results) if operator is OR else all(results)
+
+
+def is_plain_json_parser(parser: object) -> bool:
+    """Return whether a parser does what ``json.loads`` does. A subclass or a patched ``parse`` may do anything."""
+    if type(parser) is not JSONParser or hasattr(parser.parse, "__wrapped__"):
+        return False
+    return getattr(parser.parse, "__module__", None) == JSONParser.__module__
+
+
+def asks_for_utf8(parser_context: Mapping[str, Any] | None) -> bool:
+    """Return whether a request tells its parser to decode UTF-8. The charset is spelled as the client has sent it."""
+    encoding = (parser_context or {}).get("encoding")
+    return str(encoding).lower() in ("utf-8", "utf8")
 
 
 def with_method(request: Request, method: str) -> Request:

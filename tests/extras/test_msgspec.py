@@ -4,6 +4,7 @@ import json
 import random
 import sys
 from collections import Counter
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import msgspec
@@ -99,7 +100,7 @@ def test_random_texts_have_the_same_fingerprint_with_and_without_msgspec(write, 
         raw = enlarge(raw)
         assert_workers_agree(raw)
         expected = text_or_none(lambda raw: canonical_json(parse_exactly(raw)), raw)
-        assert text_or_none(canonicalize, raw) == expected, raw.strip()
+        assert text_or_none(lambda raw: canonicalize(raw)[0], raw) == expected, raw.strip()
         writers["msgspec" if fast_json.rewrite(raw) else "json"] += 1
     assert min(writers["msgspec"], writers["json"]) > count / 10
 
@@ -138,7 +139,7 @@ def test_msgspec_escapes_every_character_as_json_does():
     text = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x110000)]))
     expected = json.dumps(text).encode()
     for raw in (expected, json.dumps(text, ensure_ascii=False).encode()):
-        is_same = fast_json._rewrite_with_msgspec(raw) == expected
+        is_same = fast_json._rewrite_with_msgspec(raw) == (expected, text)
         assert is_same  # pytest would take minutes to show the difference.
 
 
@@ -147,7 +148,7 @@ def test_msgspec_sorts_names_as_json_does(size):
     chance = random.Random(size)
     for _ in range(30):
         value = {json.loads(write_string(chance)): 0 for _ in range(size)}
-        assert fast_json._rewrite_with_msgspec(json.dumps(value).encode()) == canonical_json(value)
+        assert fast_json._rewrite_with_msgspec(json.dumps(value).encode()) == (canonical_json(value), value)
 
 
 @pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"a":', b"}")])
@@ -169,7 +170,7 @@ def test_msgspec_alone_reads_a_large_body_with_prices_times_and_ids():
 )
 def test_msgspec_reads_tracking_numbers_and_computed_floats(value):
     document = {"price": 19.9, "discount": 0.0, "value": value}
-    assert fast_json.rewrite(enlarge(json.dumps(document).encode())) == canonical_json(document)
+    assert fast_json.rewrite(enlarge(json.dumps(document).encode())) == (canonical_json(document), document)
 
 
 def test_a_large_body_needs_no_msgspec(monkeypatch, caplog):
@@ -194,3 +195,9 @@ def test_a_msgspec_that_writes_differently_is_not_used_and_is_reported_once(vers
         assert fingerprint_of(enlarge(ORDER)) == fingerprint_of(ORDER)
     (message,) = caplog.messages
     assert "install another version" in message
+
+
+def test_a_msgspec_that_reads_names_in_another_order_is_not_used(monkeypatch):
+    sorting = SimpleNamespace(decode=lambda raw: json.loads(raw, object_pairs_hook=lambda pairs: dict(sorted(pairs))))
+    monkeypatch.setattr(msgspec.json, "Decoder", lambda float_hook: sorting)
+    assert not fast_json.is_available()

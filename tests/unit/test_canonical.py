@@ -15,7 +15,7 @@ from tests.support.json_texts import text_or_none, write_json
 
 
 def canonical(text: str | bytes) -> bytes:
-    return canonicalize(text if isinstance(text, bytes) else text.encode())
+    return canonicalize(text if isinstance(text, bytes) else text.encode())[0]
 
 
 def test_spellings_of_one_value_are_one_text(subtests):
@@ -102,7 +102,7 @@ def test_a_text_is_the_same_as_if_each_object_and_number_were_checked(count):
     for _ in range(count):
         raw = write_json(chance).encode()
         expected = text_or_none(lambda raw: canonical_json(parse_exactly(raw)), raw)
-        assert text_or_none(canonicalize, raw) == expected, raw
+        assert text_or_none(canonical, raw) == expected, raw
         met["refused" if expected is None else "exact" if b'{"exact number"' in expected else "plain"] += 1
     assert min(met[kind] for kind in ("refused", "exact", "plain")) > count / 20
 
@@ -110,7 +110,7 @@ def test_a_text_is_the_same_as_if_each_object_and_number_were_checked(count):
 def test_prices_times_and_ids_need_no_check_of_each_object():
     raw = b'[{"at":"2026-01-01T10:00:00Z","id":"12345678-1234-4123-8123-1234567e1234","price":19.99}]'
     with patch("django_idempotency.core.canonical.parse_exactly", side_effect=AssertionError):
-        assert canonicalize(raw) == raw
+        assert canonical(raw) == raw
 
 
 def ordered(value):

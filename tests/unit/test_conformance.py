@@ -94,7 +94,7 @@ def test_msgspec_writes_the_same_bytes_for_the_cases_of_both_rfcs():
     by_msgspec = 0
     for path in paths:
         raw = path.read_bytes().ljust(1024)  # A shorter text does not reach msgspec.
-        assert canonicalize(raw) == canonical_json(parse_exactly(raw)), path
+        assert canonicalize(raw)[0] == canonical_json(parse_exactly(raw)), path
         if fast_json.rewrite(raw):
             by_msgspec += 1
     assert by_msgspec > len(paths) / 2
