@@ -193,6 +193,8 @@ def _statements(name: str, interval: Interval) -> Iterator[str]:
         f"ALTER TABLE {name} ADD CONSTRAINT idempotency_key_bounds CHECK (state = 'sealed' AND expires_at IS NOT NULL"
         f" AND expires_at >= '{interval.lower.isoformat()}' AND expires_at < '{interval.upper.isoformat()}')"
     )
+    # Otherwise, the planner guesses that it has rows, and each new connection looks up statistics for each column.
+    yield f"ANALYZE {name}"
     yield f"COMMENT ON TABLE {name} IS '{MARK}'"
     yield attach_statement(name, interval)
     yield _COPY_OWNER_AND_GRANTS.replace("{name}", name).replace("{parent}", TABLE)

@@ -36,19 +36,24 @@ PLAIN_CLAIMS = 5
 _SAVEPOINT = "idempotency_before_claim"
 _DEADLOCK = "40P01"
 
+# Settings stand in for variables, and end with the transaction. PostgreSQL 15 sorts all its settings for each new one,
+# unless that is the last by name. So these begin with zz, and are set in alphabetical order.
+_EXCLUSION = "'zz_django_idempotency.constraint_exclusion'"
+_FOUND = "'zz_django_idempotency.found'"
+_LOCK_TIMEOUT = "'zz_django_idempotency.lock_timeout'"
+
 # A database that lacks the functions has another format, in which these statements could miss a record.
-# Settings with the name of this package stand in for variables, and end with the transaction.
 _PREPARE = f"""
 SELECT {ONLY_LOCAL_SETTINGS}
     pg_backend_pid(), {PRIMARY}, current_setting('transaction_isolation'), 'idempotency_claim_v2'::regproc IS NULL,
-    set_config('django_idempotency.found', 'no', true),
-    set_config('django_idempotency.lock_timeout', current_setting('lock_timeout'), true),
-    set_config('django_idempotency.constraint_exclusion', current_setting('constraint_exclusion'), true)
+    set_config({_EXCLUSION}, current_setting('constraint_exclusion'), true),
+    set_config({_FOUND}, 'no', true),
+    set_config({_LOCK_TIMEOUT}, current_setting('lock_timeout'), true)
 """
 
-_RESTORE = """
-SELECT set_config('lock_timeout', current_setting('django_idempotency.lock_timeout'), true),
-    set_config('constraint_exclusion', current_setting('django_idempotency.constraint_exclusion'), true)
+_RESTORE = f"""
+SELECT set_config('lock_timeout', current_setting({_LOCK_TIMEOUT}), true),
+    set_config('constraint_exclusion', current_setting({_EXCLUSION}), true)
 """
 
 _SEALED_COLUMNS = (
@@ -69,18 +74,18 @@ _SEALED_COLUMNS = (
 # The first search only spares retries the INSERT. So its upper bound may come from the application server's clock,
 # which lets the planner leave out later partitions.
 _SEARCH = f"""
-SELECT set_config('django_idempotency.found', 'yes', true), {", ".join(_SEALED_COLUMNS)} FROM idempotency_key
+SELECT set_config({_FOUND}, 'yes', true), {", ".join(_SEALED_COLUMNS)} FROM idempotency_key
 WHERE id = %(id)s AND (expires_at IS NULL OR expires_at > clock_timestamp() AND expires_at <= %(latest)s)
 """  # noqa: S608 - no user input
 
-_INSERT = """
+_INSERT = f"""
 INSERT INTO idempotency_key_in_flight (
     id, state, scope, key, fingerprint, fingerprint_scheme, mode, owner_token, attempts, claimed_at, lease_expires_at,
     sweeps
 )
 SELECT %(id)s, 'in_flight', %(scope)s, %(key)s, %(fingerprint)s, %(scheme)s, %(mode)s, %(token)s, '1',
     clock_timestamp(), clock_timestamp() + %(lease)s::interval, '0'
-WHERE current_setting('django_idempotency.found') = 'no' AND current_setting('transaction_isolation') = 'read committed'
+WHERE current_setting({_FOUND}) = 'no' AND current_setting('transaction_isolation') = 'read committed'
 ON CONFLICT (id) DO NOTHING RETURNING true
 """
 
@@ -105,9 +110,10 @@ SELECT CASE WHEN current_setting('{setting}') = '0' OR current_setting('{setting
 """
 
 # Plain SQL has no RAISE. If no row is sealed, asking for a setting that cannot exist keeps the COMMIT from running.
+# After that error, or if this misses a new partition, the function seals.
 _SEAL_AND_COMMIT = f"""
 SAVEPOINT {BEFORE_SEAL};
-{_NOTICE_PARTITIONS}, 'idempotency_seal_v1'::regproc IS NULL,
+SELECT 'idempotency_seal_v1'::regproc IS NULL,
     CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END;
 WITH sealed AS (
     UPDATE idempotency_key SET
@@ -133,7 +139,7 @@ class NewConnectionStore(PostgresStore):
         self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
 
     def _is_new(self, connection: Any) -> bool:
-        """Return ``True`` if the server process has probably not called the functions, and will end soon."""
+        """Return whether the server process has probably not called the functions, and will end soon."""
         return self._is_direct and 0 < self._claims.get(connection.connection.pgconn, 0) <= PLAIN_CLAIMS
 
     def _claim(
@@ -182,7 +188,6 @@ class _RolledBack(Exception):
 
 
 def _is_persistent(connection: Any) -> bool:
-    """Return ``True`` if Django uses the connection for more than one request, ``False`` otherwise."""
     return bool(connection.settings_dict["CONN_MAX_AGE"] != 0 or connection.settings_dict["OPTIONS"].get("pool"))
 
 

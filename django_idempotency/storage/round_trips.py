@@ -44,7 +44,7 @@ def execute_after(cursor: Any, statement: str, arguments: Arguments, *, first: s
 
 
 def may_send_commit(connection: BaseDatabaseWrapper) -> bool:
-    """Return ``True`` if a COMMIT in our message would end the open transaction as Django's own would."""
+    """Return whether a COMMIT in our message would end the open transaction as Django's own would."""
     driver: Any = connection.connection
     return (
         supports_multiple_statements(connection)

@@ -29,9 +29,10 @@ LONGEST_WAIT = 2.0
 
 _SERVER = "extract(epoch FROM pg_postmaster_start_time())::text"
 
+# Without <> and IN, which a new connection would have to look up.
 PRIMARY = (
-    "CASE WHEN current_setting('synchronous_standby_names') <> '' "
-    f"AND current_setting('synchronous_commit') NOT IN ('local', 'off') THEN {_SERVER} END"
+    "CASE WHEN current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') = 'local' "
+    f"OR current_setting('synchronous_commit') = 'off' THEN NULL ELSE {_SERVER} END"
 )
 """SQL that identifies the server if its commits wait for a standby. It is added to queries that are sent anyway."""
 

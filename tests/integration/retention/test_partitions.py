@@ -134,6 +134,14 @@ def test_every_partition_is_known_by_its_mark_and_has_what_its_parent_demands(la
         assert "expires_at <" in bounds
 
 
+def test_the_planner_knows_that_a_new_partition_is_empty(lab):
+    estimates = lab.rows(
+        "SELECT DISTINCT reltuples FROM pg_inherits JOIN pg_class ON pg_class.oid = inhrelid"
+        " WHERE inhparent = 'idempotency_key_sealed'::regclass"
+    )
+    assert estimates == [(0,)]
+
+
 def test_a_gap_is_filled_and_a_plan_can_be_shown_first(lab):
     before = intervals(lab)
     drop_partitions(lab, 2, 3, 7)
