@@ -123,6 +123,6 @@ def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]
 
 
 def overrides(cls: type, name: str) -> bool:
-    """Return ``True`` if a view class overrides a method of the mixin or of ``APIView``, ``False`` otherwise."""
+    """The method is one of the mixin or of ``APIView``."""
     original = getattr(Hooks, name, None) or getattr(APIView, name)
     return getattr(cls, name) is not original

@@ -92,7 +92,7 @@ def _is_plain_read(view: IdempotencyMixin, request: HttpRequest, next_dispatch: 
 
 
 def _may_have_key_elsewhere(view: IdempotencyMixin) -> bool:
-    """Return ``True`` if the key may be outside the header, or the body may be signed, ``False`` otherwise."""
+    """A body that may be signed counts too."""
     cls: type = type(view)
     if overrides(cls, "get_idempotency_key"):
         return True

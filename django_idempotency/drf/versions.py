@@ -117,7 +117,6 @@ class LockedVersion:
             self.finish_change()
 
     def is_same_row(self, instance: object) -> bool:
-        """Return ``True`` for an instance of the locked row, ``False`` otherwise."""
         model = self.field.model
         return isinstance(instance, model) and model._meta.pk.value_from_object(instance) == self._pk
 

@@ -65,7 +65,7 @@ def place_of_key(find: FindKey | None) -> str:
 
 
 def has_key(request: HttpRequest, *, elsewhere: bool = False) -> bool:
-    """Return ``True`` if the request has a key, well-formed or not, that will be honoured, ``False`` otherwise.
+    """Return whether the request has a key that will be honoured, well-formed or not.
 
     :param elsewhere: the key may be outside the header. Every unsafe request is then assumed to have one.
     """

@@ -12,7 +12,17 @@ from django.core.exceptions import SuspiciousOperation
 from django.http.multipartparser import MultiPartParserError
 from django.utils.datastructures import MultiValueDict
 
-from ...core.fingerprint import FORM, MULTIPART, Body, Content, EmptyBody, FingerprintRules, JsonBody, digest_stream
+from ...core.fingerprint import (
+    FORM,
+    MULTIPART,
+    Body,
+    Content,
+    EmptyBody,
+    FingerprintRules,
+    JsonBody,
+    digest_stream,
+    is_part_of_address,
+)
 from ...http.arguments import as_text
 from ...scopes import by_user
 from . import canonical
@@ -61,7 +71,7 @@ def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
     arguments = getattr(getattr(request, "resolver_match", None), "kwargs", {})
     for name, text in content.url_kwargs.items():
         # It compared no path, site, schema or database, and no positional arguments of the REST framework.
-        if name.startswith("the ") or (name.isdecimal() and hasattr(request, "parsers")):
+        if is_part_of_address(name) or (name.isdecimal() and hasattr(request, "parsers")):
             continue
         if isinstance(arguments.get(name), dict | list):
             yield name, as_text(arguments[name])

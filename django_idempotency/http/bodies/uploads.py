@@ -157,7 +157,7 @@ def _digest_upload(name: str, upload: Any) -> FileDigest:
 
 
 def _is_empty_form(request: HttpRequest, size: int) -> bool:
-    """Return ``True`` if the body has no room for more than the closing boundary, ``False`` otherwise."""
+    """An empty form has only its closing boundary."""
     return size <= len((request.content_params or {}).get("boundary", "")) + len("\r\n----\r\n")
 
 
