@@ -67,6 +67,13 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
     ),
+    "one transaction": (
+        Edit("claims/atomic.py", "then=savepoint.statement", 'then=f"COMMIT AND CHAIN; {savepoint.statement}"'),
+    ),
+    "view needs a claim": (Edit("claims/claiming.py", "if answer.verdict is Verdict.WAITED:", "if False:"),),
+    "intact transaction": (Edit("claims/transactional.py", "self._require_intact(result)", "pass"),),
+    "COMMIT needs a seal": (Edit(SEAL, "IF p_commits AND sealing <> 'sealed' THEN", "IF false THEN"),),
+    "response needs a COMMIT": (Edit("claims/transactional.py", "self._require_committed(error)", "pass"),),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",
@@ -146,7 +153,8 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "fairness of the sweeper": (
         Edit("recovery/choosing.py", "lambda system: system.seconds_ahead + system.seconds_used", "lambda system: 0"),
     ),
-    "probe of msgspec": (Edit("core/fast_json.py", "_rewrite_with_msgspec(_PROBE) == expected.encode()", "True"),),
+    "probe of msgspec": (Edit("core/fast_json.py", "repr(_rewrite_with_msgspec(_PROBE)) == repr(expected)", "True"),),
+    "body of the view": (Edit("drf/parsing.py", "if raw == compared:", "if True:"),),
     "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
     "unknown status in an export": (Edit("management/exports/charges.py", "in self._failed", '!= "paid"'),),
 }
@@ -165,6 +173,12 @@ EXPECTED_IN = {
     "version of a changed row": "tests/integration/drf/test_precondition_payments.py",
     "tag of an action": "tests/integration/drf/test_precondition_actions.py",
     "check in a proxy": "tests/internals/test_python.py",
+    "body of the view": "tests/integration/drf/test_parsing.py",
+    "one transaction": "tests/crash/test_promise.py",
+    "view needs a claim": "tests/concurrency/test_duplicates.py",
+    "intact transaction": "tests/scenarios/test_commits.py",
+    "COMMIT needs a seal": "tests/integration/storage/test_new_connections.py",
+    "response needs a COMMIT": "tests/scenarios/test_commits.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",

@@ -217,8 +217,8 @@ def test_a_plain_claim_and_a_plain_replay_name_a_server_whose_commits_wait_for_a
 # --- the seal ---
 
 
-@plain
-def test_a_plain_seal_with_another_token_commits_nothing(owner):
+@both
+def test_a_seal_with_another_token_commits_nothing(owner):
     claim = owner.own(new_claim())
     with owner.undone():
         effect = owner.own(new_claim())
