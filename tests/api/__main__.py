@@ -5,7 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.api.comparison import describe, find_breaks
-from tests.support.releases import RELEASES, ROOT, export
+from tests.support.releases import FORMATS, RELEASES, ROOT, export
 
 
 def compare_with(commit: str) -> None:
@@ -20,5 +20,6 @@ def compare_with(commit: str) -> None:
 
 if __name__ == "__main__":
     # Before 0.1.0 there was no reference to read the names from. tests/compat checks them.
-    for commit in RELEASES.values():
+    formats = [commit for number, commit in FORMATS.items() if number > 1]  # These were on main too.
+    for commit in dict.fromkeys([*RELEASES.values(), *formats]):
         compare_with(commit)

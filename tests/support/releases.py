@@ -24,6 +24,7 @@ FORMATS = {
     4: RELEASES["0.3.0"],
     5: RELEASES["0.4.0"],
     6: RELEASES["0.5.0"],
+    7: "e78c7191984999433ce4ad11d44a5988a4ac032a",
 }
 
 

@@ -83,6 +83,11 @@ def from_format_6(release, folder):
     yield from _deploy_beside(release(6), folder, [*cases.FUNCTIONS, "typed"])
 
 
+@pytest.fixture(scope="module")
+def from_format_7(release, folder):
+    yield from _deploy_beside(release(7), folder, [*cases.FUNCTIONS, "typed"])
+
+
 @pytest.fixture(params=[f"from_format_{number}" for number in FORMATS if number >= 2])
 def rolling(request):
     return request.getfixturevalue(request.param)
