@@ -74,6 +74,9 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "intact transaction": (Edit("claims/transactional.py", "self._require_intact(result)", "pass"),),
     "COMMIT needs a seal": (Edit(SEAL, "IF p_commits AND sealing <> 'sealed' THEN", "IF false THEN"),),
     "response needs a COMMIT": (Edit("claims/transactional.py", "self._require_committed(error)", "pass"),),
+    "owner token in the look-up": (
+        Edit("claims/claim.py", "if record is not None and record.owner_token != self.row.owner_token:", "if False:"),
+    ),
     "unique insert": (
         Edit(
             "migrations/sql/tables.sql",
@@ -179,6 +182,7 @@ EXPECTED_IN = {
     "intact transaction": "tests/scenarios/test_commits.py",
     "COMMIT needs a seal": "tests/integration/storage/test_new_connections.py",
     "response needs a COMMIT": "tests/scenarios/test_commits.py",
+    "owner token in the look-up": "tests/scenarios/test_commits.py",
     "unique insert": "tests/concurrency/test_duplicates.py",
     "owner token in the seal": "tests/integration/storage/test_store.py",
     "second look of the claim": "tests/concurrency/test_partitions.py",

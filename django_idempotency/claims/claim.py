@@ -403,7 +403,7 @@ class Claim:
         logger.info("%s is sealed with %d.", self.row.id, response.status)
 
     def look_up(self, error: BaseException) -> Record | None:
-        """Return the record of the key, after an ``error`` that does not tell whether a COMMIT succeeded.
+        """Return the record of this claim, after an ``error`` that does not tell whether a COMMIT succeeded.
 
         :raises LeaseLost: another attempt owns the key now.
         :raises OutcomeUnknown: the database does not answer.

@@ -215,13 +215,13 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
         raise InProgress
     if answer.verdict is Verdict.WRONG_ISOLATION:
         raise StoreUnavailable("a claim needs READ COMMITTED; use IdempotencyMode.LEASED under another isolation level")
-    record = answer.record
+    record = answer.record  # None if the verdict is CLAIMED
     if record is not None:
         if replay := _read_replay(record, attempt, request):
             attempt.transactions.isolate_hooks()
             attempt.transactions.commit()
             return replay
-        _require_expired_lease(record, attempt.policy)
+        _require_may_take_over(record, attempt.policy)
         _check_resumable(attempt.store, record, attempt.policy)
     arrival = _decide_arrival(request, attempt.policy, record)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
@@ -391,8 +391,8 @@ def _contents_of(request: KeyedRequest) -> Iterator[Content]:
     yield from request.equivalents()
 
 
-def _require_expired_lease(record: Record, policy: ResolvedPolicy) -> None:
-    """Check that another request may take over the claim.
+def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
+    """Check that another request may take over the claim. That is never so in ATOMIC mode.
 
     :raises InProgress: its lease has not expired.
     :raises Held: the claim needs review.

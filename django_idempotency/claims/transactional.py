@@ -114,7 +114,7 @@ class TransactionalClaim(Claim):
     def _seal_and_commit(self, response: RecordedResponse, result: HandlerResult) -> None:
         """Return only if the response is committed, together with the effect."""
         hooks = self.transactions.isolate_hooks()
-        commit_may_be_sent = True
+        commit_may_be_sent = True  # Only while the seal is sent alone does an error prove that nothing is committed.
         try:
             is_committed = self._try_in_one_round_trip(response)
             if not is_committed:
@@ -130,7 +130,10 @@ class TransactionalClaim(Claim):
             run_dropped_hooks(hooks.get(self.store.alias, []))
 
     def _try_in_one_round_trip(self, response: RecordedResponse) -> bool:
-        """Send the seal and the COMMIT together, if possible. Return whether they are done. If not, nothing changed."""
+        """Send the seal and the COMMIT together, and return whether they are done.
+
+        If this is not tried, or the seal fails, nothing has changed. A seal that is sent alone then tells why.
+        """
         if self.policy.body_codec is not None:
             return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
         if len(self.transactions.blocks) > 1 or not self.block.outermost:
@@ -170,7 +173,7 @@ class TransactionalClaim(Claim):
             raise error
         self.refuse_if_race_lost(error)
         try:
-            record = self.look_up(error)
+            record = self.look_up(error)  # This never returns the record of a duplicate that has run meanwhile.
         except OutcomeUnknown:
             self.end_lease_later()
             raise

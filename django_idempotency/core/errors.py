@@ -17,7 +17,7 @@ class IdempotencyError(Exception):
     """400, 409 and 422 are from draft-ietf-httpapi-idempotency-key-header, section 2.7. The others follow RFC 9110."""
 
     outcome: RequestOutcome
-    """What the request is counted as. A subclass that does not declare its own adds no count."""
+    """What the request is counted as. Read it with ``outcome_of``: a refusal that declares none adds no count."""
 
     slug = "error"
     """The name of the problem. It never changes, since clients branch on it."""

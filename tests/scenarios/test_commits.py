@@ -17,12 +17,14 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyPolicy
+from django_idempotency.claims.claim import Claim
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.storage import postgres
 from example_project.payments.models import Transfer
+from tests.support.crowds import Crowd
 from tests.support.waiting import eventually
 
 from .site import Handling, assert_replays, effect, problem, records, rows
@@ -375,6 +377,22 @@ class TestLostAnswers:
         assert rows() == 0
         assert site.send().status_code == 201, "at once, in LEASED mode too"
         assert (handler.entered, rows(), records("sealed")) == (2, 1, 1)
+
+    @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="needs a second connection that writes")
+    def test_a_lost_commit_is_not_mistaken_for_that_of_a_duplicate(self, site, cut_commit, monkeypatch):
+        look_up, duplicates = Claim.look_up, []
+
+        def look_up_after_duplicate(claim, error):
+            with Crowd(1) as crowd:
+                duplicates.append(crowd.start(site.send).result(30))
+            return look_up(claim, error)
+
+        monkeypatch.setattr(Claim, "look_up", look_up_after_duplicate)
+        site.add(viewset(Handling(breaks_commit(cut_commit, done=False), answers()), {}))
+        response = site.send()
+        assert (response.status_code, problem(response)) == (409, "lease-lost")
+        assert (duplicates[0].status_code, rows()) == (201, 1)
+        assert site.send().content == duplicates[0].content
 
     def test_where_the_database_stays_away_the_outcome_is_unknown(self, site, monkeypatch, cut_commit):
         def stay_away(self, parameters):

@@ -25,7 +25,7 @@ def count_lines(file, name):
 
 def test_the_functions_that_make_a_request_act_once_exist_and_stay_short_enough_to_audit():
     functions = set()
-    for names, file in re.findall(r"(`.+`) in `([\w/]+\.(?:py|sql))`", ARGUMENT):
+    for names, file in re.findall(r"(`.+?`) in `([\w/]+\.(?:py|sql))`", ARGUMENT):
         functions.update((file, name) for name in re.findall(r"`(\w+)`", names))
     assert ("claims/transactional.py", "_seal_and_commit") in functions
     assert sum(count_lines(*function) for function in functions) < MOST_LINES
