@@ -73,7 +73,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "view needs a claim": (Edit("claims/claiming.py", "if answer.verdict is Verdict.WAITED:", "if False:"),),
     "intact transaction": (Edit("claims/transactional.py", "self._require_intact(result)", "pass"),),
     "COMMIT needs a seal": (Edit(SEAL, "IF p_commits AND sealing <> 'sealed' THEN", "IF false THEN"),),
-    "response needs a COMMIT": (Edit("claims/transactional.py", "self._require_committed(error)", "pass"),),
+    "response needs a COMMIT": (Edit("claims/transactional.py", "        raise OutcomeUnknown from error", ""),),
     "owner token in the look-up": (
         Edit("claims/claim.py", "if record is not None and record.owner_token != self.row.owner_token:", "if False:"),
     ),

@@ -34,6 +34,7 @@ class AtomicClaim(TransactionalClaim):
         return SilenceLimit(self.row.silence)
 
     def take_over(self, record: Record) -> bool:
+        """The record is a claim that was committed while the view had another mode."""
         if not super().take_over(record):
             return False
         # The savepoint that was sent with the claim is older than the take-over, and would undo it.

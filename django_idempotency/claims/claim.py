@@ -402,8 +402,8 @@ class Claim:
         """Log the seal. Call this after the COMMIT, because a log handler could break the transaction."""
         logger.info("%s is sealed with %d.", self.row.id, response.status)
 
-    def look_up(self, error: BaseException) -> Record | None:
-        """Return the record of this claim, after an ``error`` that does not tell whether a COMMIT succeeded.
+    def find_own_record(self, error: BaseException) -> Record | None:
+        """Return the record if it has this claim's owner token. Call this after an ``error`` at a COMMIT.
 
         :raises LeaseLost: another attempt owns the key now.
         :raises OutcomeUnknown: the database does not answer.

@@ -271,7 +271,7 @@ class PhasedClaim(CommittedClaim):
         """Return whether only the answer to the COMMIT was lost, or an ``on_commit`` hook failed."""
         if self._unconfirmed is None:
             return False
-        record = self.look_up(error)
+        record = self.find_own_record(error)
         if record is not None and is_recorded(record):
             return True
         if is_rolled_back(error):
@@ -376,7 +376,7 @@ class PhasedClaim(CommittedClaim):
         """
         if self.ended is not RequestOutcome.FENCED or self.progress is None:
             return
-        record = self.look_up(error)
+        record = self.find_own_record(error)
         if record is None:
             return
         stored_steps = len(record.progress.steps) if record.progress else 0
@@ -526,7 +526,7 @@ class PhasedClaim(CommittedClaim):
         for _ in range(2):
             if self.release():
                 return None
-            record = self.look_up(reason)
+            record = self.find_own_record(reason)
             if record is None or record.progress is not None or record.state is State.SEALED:
                 break
         return record

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import traceback
 from functools import partial
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from django.db import Error as DatabaseFailure, connections
 
@@ -44,6 +44,9 @@ from .on_commit import has_new_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 
+
+Hooks = dict[str, list[Any]]
+"""The ``on_commit`` hooks of each alias."""
 
 _CAUGHT_ERROR = (
     "it can only roll back. If the code has caught a database error, put that statement into an atomic() block of its "
@@ -114,26 +117,19 @@ class TransactionalClaim(Claim):
     def _seal_and_commit(self, response: RecordedResponse, result: HandlerResult) -> None:
         """Return only if the response is committed, together with the effect."""
         hooks = self.transactions.isolate_hooks()
-        commit_may_be_sent = True  # Only while the seal is sent alone does an error prove that nothing is committed.
+        if self._seal_with_commit(response, hooks):
+            return
         try:
-            is_committed = self._try_in_one_round_trip(response)
-            if not is_committed:
-                commit_may_be_sent = False
-                self._seal(response, durable=self.block.outermost)
-                commit_may_be_sent = True
-                self._commit(result)
-        except BaseException as error:
-            if not commit_may_be_sent:
-                self._fail_to_seal(error)
-            self._require_committed(error)
-            logger.exception("%s is committed; what follows the COMMIT failed.", self.row.id)
-            run_dropped_hooks(hooks.get(self.store.alias, []))
+            self._seal(response, durable=self.block.outermost)
+        except BaseException as error:  # noqa: BLE001 - raised again
+            self._fail_to_seal(error)
+        try:
+            self._commit(result)
+        except BaseException as error:  # noqa: BLE001 - raised again, unless it has committed
+            self._require_committed(error, hooks)
 
-    def _try_in_one_round_trip(self, response: RecordedResponse) -> bool:
-        """Send the seal and the COMMIT together, and return whether they are done.
-
-        If this is not tried, or the seal fails, nothing has changed. A seal that is sent alone then tells why.
-        """
+    def _seal_with_commit(self, response: RecordedResponse, hooks: Hooks) -> bool:
+        """Save a round trip. Return ``False`` if this is not tried or the seal fails: nothing has changed then."""
         if self.policy.body_codec is not None:
             return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
         if len(self.transactions.blocks) > 1 or not self.block.outermost:
@@ -141,11 +137,14 @@ class TransactionalClaim(Claim):
         if isinstance(self.block.savepoint, NestedSavepoint) or is_armed("after_seal"):
             return False  # Django or a test must act between the two.
         row, retention = self.row, self.policy.retention.total_seconds()
-        if not self.store.seal_and_commit(row.id, row.owner_token, response, retention=retention, lease=row.lease):
-            return False
-        # Everything is committed. If a log handler has failed since, Django must still call the on_commit hooks.
-        self.block.connection.set_rollback(False)
-        self.transactions.end(self.store.alias, self.block.commit)
+        try:
+            if not self.store.seal_and_commit(row.id, row.owner_token, response, retention=retention, lease=row.lease):
+                return False
+            # Everything is committed. If a log handler has failed since, Django must still call the on_commit hooks.
+            self.block.connection.set_rollback(False)
+            self.transactions.end(self.store.alias, self.block.commit)
+        except BaseException as error:  # noqa: BLE001 - raised again, unless it has committed
+            self._require_committed(error, hooks)
         return True
 
     def _commit(self, result: HandlerResult) -> None:
@@ -161,11 +160,8 @@ class TransactionalClaim(Claim):
                 require_commit(connections[min(broken)])
         self.transactions.commit(last=self.store.alias)
 
-    def _require_committed(self, error: BaseException) -> None:
-        """Look up whether the COMMIT has succeeded in spite of ``error``, and raise unless it has.
-
-        :raises OutcomeUnknown: it may have succeeded, or may yet.
-        """
+    def _require_committed(self, error: BaseException, hooks: Hooks) -> None:
+        """Look up whether the COMMIT has succeeded in spite of ``error``, and raise unless it has."""
         # Roll back first: the look-up and the next request need a clean connection.
         self.transactions.roll_back()
         if not isinstance(error, Exception):
@@ -173,11 +169,13 @@ class TransactionalClaim(Claim):
             raise error
         self.refuse_if_race_lost(error)
         try:
-            record = self.look_up(error)  # This never returns the record of a duplicate that has run meanwhile.
+            record = self.find_own_record(error)
         except OutcomeUnknown:
             self.end_lease_later()
             raise
         if record is not None and record.state is State.SEALED:
+            logger.error("%s is committed; what follows the COMMIT failed.", self.row.id, exc_info=error)
+            run_dropped_hooks(hooks.get(self.store.alias, []))
             return
         if is_rolled_back(error):  # by a deferred constraint or a trigger of the project
             self._abandon(error)

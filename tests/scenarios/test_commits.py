@@ -380,14 +380,14 @@ class TestLostAnswers:
 
     @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="needs a second connection that writes")
     def test_a_lost_commit_is_not_mistaken_for_that_of_a_duplicate(self, site, cut_commit, monkeypatch):
-        look_up, duplicates = Claim.look_up, []
+        look_up, duplicates = Claim.find_own_record, []
 
         def look_up_after_duplicate(claim, error):
             with Crowd(1) as crowd:
                 duplicates.append(crowd.start(site.send).result(30))
             return look_up(claim, error)
 
-        monkeypatch.setattr(Claim, "look_up", look_up_after_duplicate)
+        monkeypatch.setattr(Claim, "find_own_record", look_up_after_duplicate)
         site.add(viewset(Handling(breaks_commit(cut_commit, done=False), answers()), {}))
         response = site.send()
         assert (response.status_code, problem(response)) == (409, "lease-lost")
