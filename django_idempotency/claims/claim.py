@@ -420,6 +420,7 @@ class Claim:
         except (DatabaseFailure, TransactionConflict, StoreUnavailable):
             raise OutcomeUnknown from error
         if record is not None and record.owner_token != self.row.owner_token:
+            # This attempt has failed either way. The rest only decides which error its client gets.
             if not self._may_be_taken_over(error):
                 return None
             logger.warning("%s was taken over while this attempt ran.", self.row.id)
