@@ -45,7 +45,7 @@ from .on_commit import has_new_hooks, run_dropped_hooks
 logger = logging.getLogger("django_idempotency")
 
 
-Hooks = dict[str, list[Any]]
+CommitHooks = dict[str, list[Any]]
 """The ``on_commit`` hooks of each alias."""
 
 _CAUGHT_ERROR = (
@@ -128,7 +128,7 @@ class TransactionalClaim(Claim):
         except BaseException as error:  # noqa: BLE001 - raised again, unless it has committed
             self._require_committed(error, hooks)
 
-    def _seal_with_commit(self, response: RecordedResponse, hooks: Hooks) -> bool:
+    def _seal_with_commit(self, response: RecordedResponse, hooks: CommitHooks) -> bool:
         """Save a round trip. Return ``False`` if this is not tried or the seal fails: nothing has changed then."""
         if self.policy.body_codec is not None:
             return False  # If the server refuses a COMMIT, it logs the whole message, and with it the body.
@@ -160,7 +160,7 @@ class TransactionalClaim(Claim):
                 require_commit(connections[min(broken)])
         self.transactions.commit(last=self.store.alias)
 
-    def _require_committed(self, error: BaseException, hooks: Hooks) -> None:
+    def _require_committed(self, error: BaseException, hooks: CommitHooks) -> None:
         """Look up whether the COMMIT has succeeded in spite of ``error``, and raise unless it has."""
         # Roll back first: the look-up and the next request need a clean connection.
         self.transactions.roll_back()
