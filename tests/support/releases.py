@@ -13,6 +13,7 @@ RELEASES = {
     "0.3.0": "6568860e77193f0d6f6d1dc08038a52d6f726518",
     "0.4.0": "c190d5583d631756bead94a7472c3748d0dae978",
     "0.5.0": "39ea996f69d178b752a97fda50aa05604686a0a3",
+    "0.6.0": "eac8c6027cd59577aa127624bd9590cbca9b3dee",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
