@@ -4,9 +4,21 @@ from django.conf import settings
 from django.db import models
 
 
+class Order(models.Model):
+    owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=10, default="open", help_text="open, paying or paid")
+    attempt = models.CharField(max_length=36, blank=True, help_text="The latest attempt to pay it.")
+    charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of its payment.")
+
+    def __str__(self) -> str:
+        return f"Order {self.pk}"
+
+
 class Payment(models.Model):
     id = models.CharField(max_length=36, primary_key=True)
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
+    order = models.ForeignKey(Order, null=True, on_delete=models.PROTECT, related_name="payments")
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=20, default="reserved")
     intent = models.CharField(max_length=255, null=True, unique=True)
