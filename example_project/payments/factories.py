@@ -12,7 +12,7 @@ from factory.helpers import post_generation
 from rest_framework.authtoken.models import Token
 
 from . import cards, services
-from .models import Account, CardPayment, Charge, Refund, Subscription
+from .models import Account, CardPayment, Charge, Order, Refund, Subscription
 
 
 class UserFactory(DjangoModelFactory[User]):
@@ -115,6 +115,14 @@ class DeclinedCardPaymentFactory(CardPaymentFactory):
         payment = super()._create(model_class, *args, **kwargs)
         declined = {"id": f"ch_{uuid4().hex}", "decline_code": "card_declined"}
         return cards.cancel(payment.pk, declined, CardPayment.Status.DECLINED)
+
+
+class OrderFactory(DjangoModelFactory[Order]):
+    class Meta:
+        model = Order
+
+    owner = SubFactory(UserFactory)
+    amount = 20_00
 
 
 class SubscriptionFactory(DjangoModelFactory[Subscription]):

@@ -173,6 +173,29 @@ class CardPayment(models.Model):
         return f"{self.status} {format_money(self.amount, self.currency)}"
 
 
+class Order(models.Model):
+    """A purchase that is paid once by card, under whatever keys. Only ``orders`` changes it."""
+
+    CURRENCY = "EUR"
+
+    class Status(models.TextChoices):
+        OPEN = "open"
+        PAYING = "paying"
+        """An attempt may have charged the card, so no other may begin."""
+        PAID = "paid"
+
+    # The processor gets the id as its reference. A restored database could give out a serial number again.
+    id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
+    owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
+    amount = models.PositiveIntegerField(help_text="In euro cents.")
+    status = models.CharField(max_length=10, choices=Status, default=Status.OPEN)
+    attempt = models.CharField(max_length=36, blank=True, help_text="The latest attempt to pay it.")
+    charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of its payment.")
+
+    def __str__(self) -> str:
+        return f"Order {self.pk}"
+
+
 class Subscription(models.Model):
     """A card payment that repeats each month."""
 

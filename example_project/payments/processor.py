@@ -36,6 +36,10 @@ class ProcessorUnavailable(Exception):
     """The processor gave no clear answer. The card may or may not have been charged."""
 
 
+class NotReached(ProcessorUnavailable):
+    """No connection was made, so this request has done nothing."""
+
+
 def charge(
     *, amount: int, currency: str, reference: str, key: str, timeout: float, card: str | None = None
 ) -> dict[str, Any]:
@@ -87,6 +91,8 @@ def _send_request(method: str, path: str, timeout: float, **request: Any) -> dic
         if not response.is_success and response.status_code not in REFUSAL_STATUSES:
             raise ProcessorUnavailable(f"{method} {path}: {response.status_code}")
         result: dict[str, Any] = response.json()
+    except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+        raise NotReached(f"{method} {path}: {type(error).__name__}: {error}") from error
     except (httpx.RequestError, ValueError) as error:
         raise ProcessorUnavailable(f"{method} {path}: {type(error).__name__}: {error}") from error
     if response.status_code == 402:

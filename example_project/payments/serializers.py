@@ -6,10 +6,13 @@ from typing import Any
 
 from rest_framework import serializers
 
-from .models import Account, CardPayment, Charge, Refund, Transfer, currency_code
+from .models import Account, CardPayment, Charge, Order, Refund, Transfer, currency_code
 
 LARGEST_AMOUNT = 10**12
 """In minor units. The limit keeps sums of many amounts within a 64-bit integer."""
+
+PRICES = {"coffee": 20_00, "tea": 8_00}
+"""In euro cents. The client names a product, and never the amount of an order."""
 
 
 class AmountField(serializers.IntegerField):
@@ -66,6 +69,12 @@ class CardPaymentSerializer(serializers.ModelSerializer[CardPayment]):
         )
 
 
+class OrderSerializer(serializers.ModelSerializer[Order]):
+    class Meta:
+        model = Order
+        fields = ("id", "amount", "status")
+
+
 class RefundSerializer(serializers.ModelSerializer[Refund]):
     class Meta:
         model = Refund
@@ -84,6 +93,14 @@ class ChargeRequest(serializers.Serializer[Any]):
     currency = serializers.CharField(validators=[currency_code])
     reference = serializers.CharField(max_length=100, required=False, allow_blank=True)
     capture = serializers.BooleanField(default=True)
+
+
+class OrderRequest(serializers.Serializer[Any]):
+    product = serializers.ChoiceField(list(PRICES))
+
+
+class PayOrderRequest(serializers.Serializer[Any]):
+    card = serializers.CharField(max_length=100)
 
 
 class TopUpRequest(serializers.Serializer[Any]):

@@ -8,6 +8,7 @@ router = DefaultRouter()
 router.register("accounts", views.AccountViewSet, basename="account")
 router.register("card-payments", views.CardPaymentViewSet, basename="card-payment")
 router.register("charges", views.ChargeViewSet, basename="charge")
+router.register("orders", views.OrderViewSet, basename="order")
 
 urlpatterns = [
     path("api/", include(router.urls)),

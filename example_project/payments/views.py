@@ -4,14 +4,15 @@ The views show the three modes:
 
 - ATOMIC, the default, for a view that only writes to the database: ``ChargeViewSet.create``.
 - LEASED, for a slow view: ``ChargeViewSet.capture``.
-- PHASED, for a view that calls another system: ``CardPaymentViewSet.create``.
+- PHASED, for a view that calls another system: ``OrderViewSet.pay``.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, cast
 from uuid import UUID
 
+from django.contrib.auth.models import User
 from django.db.models import QuerySet
 from django.shortcuts import get_object_or_404
 from rest_framework import mixins, status, viewsets
@@ -24,15 +25,19 @@ from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin, idempotent
 
 from . import ledger, services
-from .models import Account, CardPayment, Charge
-from .operations import card_payment
+from .models import Account, CardPayment, Charge, Order
+from .operations import card_payment, pay_order
 from .serializers import (
+    PRICES,
     AccountSerializer,
     CardPaymentRequest,
     CardPaymentSerializer,
     ChargeRequest,
     ChargeSerializer,
     MoveRequest,
+    OrderRequest,
+    OrderSerializer,
+    PayOrderRequest,
     RefundRequest,
     RefundSerializer,
     TopUpRequest,
@@ -142,6 +147,36 @@ class ChargeViewSet(
         return Response(RefundSerializer(refund).data, status=status.HTTP_201_CREATED)
 
 
+class OrderViewSet(IdempotencyMixin, mixins.RetrieveModelMixin, viewsets.GenericViewSet[Order]):
+    """The user's orders. For another user's order, the response is 404."""
+
+    serializer_class = OrderSerializer
+
+    def get_queryset(self) -> QuerySet[Order]:
+        return Order.objects.filter(owner_id=self.request.user.pk)
+
+    def create(self, request: Request) -> Response:
+        """Order a product, at the shop's price."""
+        serializer = OrderRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+
+        price = PRICES[serializer.validated_data["product"]]
+        order = Order.objects.create(owner=cast("User", request.user), amount=price)
+        return Response(self.get_serializer(order).data, status=status.HTTP_201_CREATED)
+
+    @action(detail=True, methods=["post"])
+    @idempotent(mode=IdempotencyMode.PHASED)
+    def pay(self, request: Request, pk: str | None = None) -> Response:
+        """Pay by card. While the order is paid or being paid, another key gets 409. After a 402, a new key can pay."""
+        order = self.get_object()
+        serializer = PayOrderRequest(data=request.data)
+        serializer.is_valid(raise_exception=True)
+
+        # Do not check the order's status here. That would refuse the retry of the attempt that is paying it.
+        answer = pay_order(order=str(order.pk), card=serializer.validated_data["card"])
+        return Response(answer.data, status=answer.status)
+
+
 class CardPaymentViewSet(
     IdempotencyMixin,
     mixins.CreateModelMixin,
@@ -149,7 +184,7 @@ class CardPaymentViewSet(
     mixins.ListModelMixin,
     viewsets.GenericViewSet[CardPayment],
 ):
-    """Card payments into the user's accounts.
+    """Card payments into the user's accounts. Each new key is a new payment, so a checkout needs an order instead.
 
     The mode is PHASED, because a call to the card processor cannot be rolled back.
     """

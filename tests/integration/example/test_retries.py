@@ -10,8 +10,8 @@ import pytest
 from django_idempotency.discovery.endpoints import find_endpoints
 from example_project.demo.provider import make_signed_headers
 from example_project.payments import processor
-from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory
-from example_project.payments.models import Account, Charge, Refund, Transfer
+from example_project.payments.factories import AccountFactory, AuthorisedChargeFactory, ChargeFactory, OrderFactory
+from example_project.payments.models import Account, Charge, Order, Refund, Transfer
 
 pytest_plugins = ["django_idempotency.testing.fixtures"]
 
@@ -43,6 +43,19 @@ def pay_by_card(account, control):
     return "/api/card-payments/", {"data": body, "effects": lambda: len(control.effects())}
 
 
+def place_order(account, control):
+    return "/api/orders/", {
+        "data": {"product": "tea"},
+        "other_data": {"product": "coffee"},
+        "effects": Order.objects.count,
+    }
+
+
+def pay_order(account, control):
+    order = OrderFactory(owner=account.owner)
+    return f"/api/orders/{order.pk}/pay/", {"data": {"card": "good"}, "effects": lambda: len(control.effects())}
+
+
 def top_up(account, control):
     body = {"amount": 42, "card": "good"}
     return f"/api/accounts/{account.pk}/top-up/", {"data": body, "effects": lambda: len(control.effects())}
@@ -67,6 +80,8 @@ ENDPOINTS = {
     "/api/charges/<pk>/capture/": capture,
     "/api/charges/<pk>/refund/": refund,
     "/api/moves/": move,
+    "/api/orders/": place_order,
+    "/api/orders/<pk>/pay/": pay_order,
     "/webhooks/<slug:provider>/": deposit,
 }
 
@@ -81,9 +96,10 @@ def test_an_endpoint_is_safe_to_retry(own_flush, retry_safety, control, prepare,
 
 
 @pytest.mark.full
-def test_a_card_payment_sends_the_same_after_lost_commits(own_flush, retry_safety, control):
+@pytest.mark.parametrize("prepare", [pay_by_card, pay_order])
+def test_a_card_payment_sends_the_same_after_lost_commits(own_flush, retry_safety, control, prepare):
     account = AccountFactory()
-    url, request = pay_by_card(account, control)
+    url, request = prepare(account, control)
     with mock.patch.object(processor, "charge", wraps=processor.charge) as charge:
         report = retry_safety.check(url, user=account.owner, sent=lambda: charge.call_args_list, **request)
     assert "from scratch: 201. Effects: 1" in str(report)

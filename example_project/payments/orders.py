@@ -1,0 +1,36 @@
+"""The database writes of paying an order. Nothing here calls the processor.
+
+A customer who reloads the page sends a new key, so the order itself must allow only one attempt at a time.
+"""
+
+from __future__ import annotations
+
+from django.db import transaction
+
+from . import ledger
+from .models import Account, Order, Transfer
+
+
+def begin(order_id: str, attempt: str) -> int | None:
+    """Return the amount to charge, or None if the order is paid or being paid."""
+    # One conditional UPDATE, which only one of several simultaneous requests can win.
+    open_order = Order.objects.filter(pk=order_id, status=Order.Status.OPEN)
+    has_begun = open_order.update(status=Order.Status.PAYING, attempt=attempt)
+    return Order.objects.get(pk=order_id).amount if has_begun else None
+
+
+@transaction.atomic
+def book(order_id: str, charge_id: str) -> dict[str, str]:
+    """Mark the order as paid, credit the shop, and return the body of the response."""
+    Order.objects.filter(pk=order_id).update(status=Order.Status.PAID, charge=charge_id)
+    order = Order.objects.get(pk=order_id)
+    external = Account.objects.house(Account.Kind.EXTERNAL, Order.CURRENCY)
+    revenue = Account.objects.house(Account.Kind.REVENUE, Order.CURRENCY)
+    ledger.post(Transfer.Kind.CARD, {external: -order.amount, revenue: order.amount}, memo=str(order))
+    return {"status": "paid"}
+
+
+def reopen(order_id: str, attempt: str) -> dict[str, str]:
+    """Let a new key pay the order, unless a later attempt has begun. Return the body of the response."""
+    Order.objects.filter(pk=order_id, status=Order.Status.PAYING, attempt=attempt).update(status=Order.Status.OPEN)
+    return {"status": "declined"}
