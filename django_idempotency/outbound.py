@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from .claims.hold_reasons import TurnedAway
+from .claims.mistakes import REFUSED_CREDENTIALS, blames_request
 from .core.causes import Cause
 from .core.errors import LoggableError
 from .internals.http_clients import has_failed_to_connect, has_failed_to_prepare
@@ -60,9 +61,23 @@ def send_request(
     if is_declined:
         raise Declined(_build_result(response))
     if status in not_executed:
-        why = TurnedAway(f"turned away with the HTTP status {status}")
+        why = _explain_status(status, is_turned_away=True)
         raise NotExecuted(_build_result(response), retry_after=response.headers.get("Retry-After")) from why
-    raise UnclearResponse(f"the HTTP status {status} does not show whether the request was executed")
+    raise _explain_status(status, is_turned_away=False)
+
+
+def _explain_status(status: int, *, is_turned_away: bool) -> LoggableError:
+    error: LoggableError
+    if is_turned_away:
+        advice = "; check the API key and its rights" if status in REFUSED_CREDENTIALS else ""
+        error = TurnedAway(f"turned away with the HTTP status {status}{advice}")
+    else:
+        # Not for a 5xx, which can follow a charge, so that nobody should list it.
+        advice = ", and declined= does not list it" if 400 <= status < 500 else ""
+        error = UnclearResponse(f"the HTTP status {status} does not show whether the request was executed{advice}")
+    if blames_request(status):
+        error.hold_cause = Cause.CODE_ERROR
+    return error
 
 
 def _choose_sender(client: Any) -> Callable[[Any, str, str, dict[str, Any]], tuple[Any, bool]]:

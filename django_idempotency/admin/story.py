@@ -16,7 +16,7 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.headers import RAISED
 from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.states import RecordedResponse
-from ..recovery.display import find_state, format_time
+from ..recovery.display import describe_given_up, find_state, format_time
 from ..recovery.repeats import may_have_run
 from .base import sees_all_databases
 from .contents import response_of
@@ -74,6 +74,11 @@ _DECLINED = Summary(
     pgettext_lazy("idempotency", "Declined"),
     gettext_lazy("It didn't go through. To try again, please start from the beginning."),
 )
+_GIVEN_UP = Summary(
+    "good",
+    gettext_lazy("Given up: the failure is ours"),
+    gettext_lazy("It didn't go through, because of a problem on our side. Please start again later."),
+)
 _FAILED = Summary(
     "open",
     gettext_lazy("Ended with an error"),
@@ -123,13 +128,18 @@ def _summarize_alone(key: Any) -> Summary:
     if 300 <= status < 400 or "x-inertia-location" in headers:  # Inertia redirects with 409.
         return _REDIRECTED
     if status >= 400:
-        return _FAILED if status >= 500 else _DECLINED
+        return _FAILED if status >= 500 else _summarize_refusal(key)
     if _is_page(response, headers):
         return _SHOWN
     is_forgotten = response.body is None and not headers  # It may have been a page.
     if status == 202 or (status == 200 and is_forgotten) or RAISED in headers.items():
         return _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
+
+
+def _summarize_refusal(key: Any) -> Summary:
+    given_up = describe_given_up(key)
+    return replace(_GIVEN_UP, advice=" ".join(given_up)) if given_up else _DECLINED
 
 
 def _is_page(response: RecordedResponse, headers: dict[str, str]) -> bool:
@@ -162,6 +172,8 @@ def _find_events(key: Any) -> Iterator[tuple[datetime | None, str]]:
         yield None, ngettext("Taken over %d time", "Taken over %d times", takeovers) % takeovers
     for step in key.steps or ():
         yield _describe_step(step)
+    for why in describe_given_up(key):
+        yield None, why
     yield from sorted(_find_later_events(key))
 
 

@@ -383,7 +383,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     if scheme == KEYED_SCHEME:
         digests = map(require_key(record.fingerprint).key_fingerprint, digests)
     if record.fingerprint not in digests:
-        raise KeyReused
+        raise KeyReused.while_unfinished() if record.response is None else KeyReused()
 
 
 def _contents_of(request: KeyedRequest) -> Iterator[Content]:

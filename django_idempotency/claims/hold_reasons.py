@@ -12,6 +12,9 @@ from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown,
 from ..core.progress import Progress, Step
 from ..core.wording import visible
 from ..storage.errors import error_class
+from .mistakes import find_cause
+
+_TRIED_AGAIN = ", and will be tried again"
 
 
 class MisusedOperation(LoggableError, ImproperlyConfigured):
@@ -21,24 +24,24 @@ class MisusedOperation(LoggableError, ImproperlyConfigured):
 class UnansweredCall(LoggableError):
     """A call that did not return an answer."""
 
-    hold_cause = Cause.NO_ANSWER
     names_step = True
 
     def __init__(self, call: Step, error: Exception) -> None:
         what = "got no clear answer:" if isinstance(_unwrap(error), LoggableError) else "ended in"
         super().__init__(f"{name_step(call)} {what} {describe(error)}")
         self.__cause__ = error
+        self.hold_cause = find_cause(error, otherwise=Cause.NO_ANSWER)
 
 
 class UnexecutedCall(LoggableError):
     """A call that the other system has never executed. The next attempt is due after ``backoff`` seconds."""
 
-    hold_cause = Cause.NOT_EXECUTED
     names_step = True
 
     def __init__(self, call: Step, error: Exception, backoff: float, give_up_at: float) -> None:
         why = f" ({describe(error)})" if error.__cause__ else ""
-        super().__init__(f"{name_step(call)} was not executed{why}, and will be tried again")
+        super().__init__(f"{name_step(call)} was not executed{why}{_TRIED_AGAIN}")
+        self.hold_cause = find_cause(error, otherwise=Cause.NOT_EXECUTED)
         self.__cause__, self.backoff = error, backoff
         self.system = call.system
         self.give_up_at = give_up_at
@@ -134,6 +137,12 @@ def build_reason(error: BaseException, progress: Progress | None, origin: Origin
     if not isinstance(error, Exception):
         return Reason(f"the worker was stopped by {name} {origin.place}", Cause.WORKER_GONE, name)
     return Reason(f"{name} was raised {origin.place}", origin.cause, name)
+
+
+def explain_giving_up(call: Step, held_reason: str | None) -> str:
+    """Return why a call is given up: what its last attempt has left as the reason of the key."""
+    fact = f"{name_step(call)} was not executed"
+    return held_reason.removesuffix(_TRIED_AGAIN) if held_reason and held_reason.startswith(fact) else fact
 
 
 def locate(progress: Progress | None) -> str:

@@ -207,6 +207,22 @@ class KeyReused(IdempotencyError):
     title = "This idempotency key was used for a different request"
     detail = "The first request with this key had other content. Send a new key for a new intent."
 
+    is_unfinished = False
+    """Whether the first request may still take effect. A new key could then repeat that effect."""
+
+    @classmethod
+    def while_unfinished(cls) -> KeyReused:
+        error = cls()
+        error.is_unfinished, error.members = True, {"unfinished": True}
+        error.detail = (
+            "The first request with this key had other content. It is unfinished, and may still take effect. "
+            "Keep the key, and repeat the first request unchanged to get its outcome."
+        )
+        return error
+
+    def __str__(self) -> str:
+        return self.detail if self.is_unfinished else self.title
+
 
 class BrokenTransaction(IdempotencyError):
     """The view returned a response, and its transaction could no longer commit."""

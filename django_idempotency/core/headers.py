@@ -34,6 +34,9 @@ RAISED = (":raised", "true")
 PROCESSED = (":processed", "true")
 """This notes that the body already has the changes of each ``process_template_response`` of the middleware."""
 
+GIVEN_UP = ":given-up"
+"""The name of a note that says why a call was given up. The seal deletes the steps and the reason of a key."""
+
 
 def is_header_name(name: str) -> bool:
     return _TOKEN.fullmatch(name) is not None

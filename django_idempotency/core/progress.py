@@ -77,6 +77,7 @@ class Progress:
     :param steps: the steps in the order in which they were recorded first.
     :param terms: how the view wants the answer to be kept, where that differs from the operation.
     :param locale: the language and the time zone of the first run. Unlike a term, earlier releases ignore it.
+    :param given_up: why calls were given up. It is only for people, and earlier releases ignore it too.
     """
 
     operation: str
@@ -84,6 +85,7 @@ class Progress:
     steps: tuple[Step, ...] = ()
     terms: Mapping[str, Any] = field(default_factory=dict)
     locale: Mapping[str, str | None] = field(default_factory=dict)
+    given_up: tuple[str, ...] = ()
 
     @property
     def recovery_point(self) -> str | None:
@@ -166,16 +168,18 @@ class Progress:
                 steps.append(step)
         return replace(self, steps=tuple(steps))
 
-    # Only the next three methods know how parameters and results are stored.
+    # Only the next three methods and given_up_in know how parameters and results are stored.
 
     def parameters_document(self) -> Any:
         """Return an object as in format 2, or a list if there is more than the parameters."""
         encoded = encode(self.parameters, "parameters")
-        if not (encoded.types or self.terms or self.locale):
+        if not (encoded.types or self.terms or self.locale or self.given_up):
             return encoded.document
         head = {"parameters": encoded.document, "types": encoded.types, "terms": self.terms}
         if self.locale:
             head["locale"] = self.locale
+        if self.given_up:
+            head["given_up"] = self.given_up
         return [head]
 
     def steps_document(self) -> list[dict[str, Any]]:
@@ -210,7 +214,12 @@ class Progress:
             head = {"parameters": parameters, "types": [], "terms": {}}
         restored = tuple(read_step(**step) for step in steps)
         values = read_value(head["parameters"], head["types"])
-        return cls(operation, values, restored, head["terms"], head.get("locale", {}))
+        return cls(operation, values, restored, head["terms"], head.get("locale", {}), given_up_in(parameters))
+
+
+def given_up_in(parameters: Any) -> tuple[str, ...]:
+    """Return ``Progress.given_up``, given the parameters as they are stored. This needs no class of the project."""
+    return tuple(parameters[0].get("given_up", ())) if isinstance(parameters, list) else ()
 
 
 def has_answered(step: Mapping[str, Any]) -> bool:

@@ -93,6 +93,9 @@ def _advise(error: errors.IdempotencyError) -> tuple[str, str] | None:
             "processed before you send it again."
         )
         return _("Please reload this page in a moment"), text
+    if isinstance(error, errors.KeyReused) and error.is_unfinished:
+        text = _("What you sent first may still go through, without your changes. Please don't send it again.")
+        return _("This form was sent before, and is still being processed"), text
     if isinstance(error, errors.KeyReused):
         return _("This form was sent before, with other content"), _("To send another one, open its page anew.")
     if isinstance(error, errors.AnonymousScope):

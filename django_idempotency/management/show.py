@@ -109,6 +109,7 @@ def _add_causes(alias: str, records: list[Any]) -> None:
     causes = dict(claims_by_id(alias, unfinished).values_list("pk", cause_of_claim()))
     for record in records:
         record.cause = causes.get(record.pk)
+        record.given_up = display.describe_given_up(record)
 
 
 def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) -> None:
@@ -150,6 +151,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "held_reason": record.held_reason,
         "sweeps": record.sweeps,
         "cause": record.cause,
+        "given_up": record.given_up,
         "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
         "response_status": record.response_status,
         "response_size": record.response_size,
@@ -202,6 +204,8 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
         yield "note", "The search for the same request under other keys ran out of time. Raise --time-limit."
     if record.operation is not None:
         yield "operation", record.operation
+    for why in record.given_up:
+        yield "given up", why
     if record.state == State.SEALED.value:
         size = "no body is kept" if record.response_size is None else f"{record.response_size} bytes as stored"
         yield "response", f"{record.response_status}, {size}"

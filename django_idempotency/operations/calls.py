@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 from django.db import connections
 
 from ..awaiting import awaited
-from ..claims.hold_reasons import UnansweredCall, UnexecutedCall
+from ..claims.hold_reasons import UnansweredCall, UnexecutedCall, explain_giving_up
 from ..claims.phased import PhasedClaim
 from ..core.errors import OutcomeUnknown
 from ..core.open_calls import find_backoff, time_until_given_up
@@ -24,6 +25,8 @@ from ..internals.django.db import within_test_case
 from ..signals import report
 from ..storage.transaction_state import is_autocommit_off
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
+
+logger = logging.getLogger("django_idempotency")
 
 
 def attempt_call(
@@ -62,8 +65,11 @@ def attempt_call(
 
 
 def _give_up(claim: PhasedClaim, progress: Progress, call: Step) -> Step:
+    why = explain_giving_up(call, claim.taken_over.held_reason if claim.taken_over else None)
+    progress = replace(progress, given_up=(*progress.given_up, why))
     recorded = claim.record_call(call.with_answer(call.result, declined=True), progress)
     if recorded.declined:  # An answer from outside may have come first.
+        logger.error("%s: we gave up, because %s. The operation gets Declined.", claim.row.id, why)
         report(RequestOutcome.GIVEN_UP, endpoint_of(claim.row.scope), record_id=claim.row.id, using=claim.store.alias)
     return recorded
 

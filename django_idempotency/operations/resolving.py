@@ -11,6 +11,7 @@ from django.db import connections
 
 from ..awaiting import awaited
 from ..claims.hold_reasons import MisusedOperation, NotKnownYet, Origin, UndecidableCall, build_reason, name_step
+from ..claims.mistakes import find_cause
 from ..claims.phased import PhasedClaim
 from ..core.causes import Cause
 from ..core.open_calls import NextStep, decide_next_step
@@ -74,7 +75,8 @@ def _would_send(definition: Definition, call: Step, *, now: float, is_retry: boo
 
 
 def _blame_resolver(call: Step, error: Exception) -> Origin:
-    return Origin(f"in the resolver that asks about {name_step(call)}", type(error), Cause.NO_ANSWER)
+    cause = find_cause(error, otherwise=Cause.NO_ANSWER)
+    return Origin(f"in the resolver that asks about {name_step(call)}", type(error), cause)
 
 
 def _look_up(definition: Definition, record: Record, call: Step) -> Happened | Exception | None:

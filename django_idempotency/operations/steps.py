@@ -20,7 +20,7 @@ from ..claims.phased import PhasedClaim
 from ..core.derivation import derive_key
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
-from ..core.headers import is_header_name, may_be_replayed
+from ..core.headers import GIVEN_UP, is_header_name, may_be_replayed
 from ..core.open_calls import may_send_again, overdue
 from ..core.operations import CallOptions, Definition, UnknownCode
 from ..core.progress import Progress, Step, StepKind
@@ -244,6 +244,7 @@ class Op:
             )
         _check_headers(headers)
         _require_function(fn, "op.finish")
+        headers = [*headers, *((GIVEN_UP, why) for why in self._progress.given_up)]
         copy = partial(as_stored, in_order=False, with_classes=is_of_function(self._claim.row.scope))
 
         def respond(fn: Callable[[], Any]) -> RecordedResponse:

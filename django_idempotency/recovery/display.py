@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta, timezone as timezones
 from typing import Any
 from urllib.parse import unquote
@@ -15,10 +16,13 @@ from django.utils.text import Truncator, capfirst
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext, pgettext_lazy
 
 from ..core.causes import Cause
-from ..core.progress import StepKind, has_answered, was_never_executed
+from ..core.headers import GIVEN_UP
+from ..core.progress import StepKind, given_up_in, has_answered, was_never_executed
 from ..core.scope import endpoint_of
 from ..core.states import State
+from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
+from ..storage.contents import read_progress, read_response
 from .decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
@@ -93,6 +97,20 @@ def _describe_call(name: str, step: dict[str, Any]) -> str:
     if step.get("key"):
         parts.append(_("under the key %s") % step["key"])
     return ", ".join(parts)
+
+
+def describe_given_up(key: Any) -> list[str]:
+    """Return a sentence for each call that was given up. The operation has treated it like a refusal."""
+    if key.operation is None:
+        return []
+    reasons: Sequence[str] = ()
+    with suppress(CannotDecrypt, IdempotencyKey.DoesNotExist):  # These columns are deferred, and the row may be gone.
+        if key.state == State.SEALED.value:
+            notes = read_response(key.pk, key.response_status, key.response_headers or (), None).headers
+            reasons = [value for name, value in notes if name == GIVEN_UP]
+        elif any(step.get("declined") for step in key.steps or ()):
+            reasons = given_up_in(read_progress(key.pk, key.operation, key.parameters, key.steps)[0])
+    return [_("We gave up, because %s.") % reason for reason in reasons]
 
 
 def describe_scope(key: IdempotencyKey) -> str:

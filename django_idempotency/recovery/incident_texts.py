@@ -13,7 +13,7 @@ from django.utils.timesince import timesince
 from django.utils.translation import gettext as _, ngettext, pgettext
 
 from ..conf import current
-from ..core.causes import WAITS_FOR_SYSTEM
+from ..core.causes import WAITS_FOR_SYSTEM, Cause
 from ..discovery.operations import load_operations
 from ..monitoring import history
 from ..monitoring.incident import UnfinishedGroup
@@ -36,6 +36,9 @@ def write_headlines(groups: Sequence[UnfinishedGroup]) -> list[str]:
 def write_notices(alias: str, groups: Sequence[UnfinishedGroup]) -> list[str]:
     """Return what an operator should know, although no check fails."""
     notices = []
+    if failing := count_waiting([group for group in groups if group.cause is Cause.CODE_ERROR]):
+        text = _("Keys that wait because of an error in your code or settings: %s. The page of each has the reason.")
+        notices.append(text % _format_number(failing))
     soon = sum(group.given_up_soon for group in groups)
     if soon:
         text = _("Calls that will be given up and declined within five minutes, unless they get through: %s.")

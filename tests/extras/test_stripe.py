@@ -84,6 +84,13 @@ def test_a_call_that_stripe_turns_away_is_given_up_with_the_usual_result(till, r
     assert (answer.status, answer.data["code"], set(answer.data)) == (402, "not_executed", REFUSAL)
 
 
+@pytest.mark.parametrize(("status", "name"), [(401, "AuthenticationError"), (429, "RateLimitError")])
+def test_only_a_wrong_api_key_of_stripe_counts_as_our_mistake(till, status, name):
+    till.fail(error(status), NotExecuted)
+    reason = IdempotencyKey.objects.get().held_reason
+    assert (reason.cause, name in reason) == ("code_error" if status == 401 else "not_executed", True)
+
+
 def test_a_refused_connection_is_not_executed(stand_in):
     with socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))

@@ -443,3 +443,14 @@ def test_format_5_continues_an_operation_with_a_reserved_etag_in_a_retry_but_not
             answer = old.ask("post", **case)
             assert (answer["status"], answer["replayed"]) == (201, False)
             assert new.ask("order_version") == 1
+
+
+@pytest.mark.parametrize("finisher", ["old", "new"])
+def test_format_7_finishes_and_replays_an_operation_with_the_note_that_a_call_was_given_up(from_format_7, finisher):
+    call = {"function": "gives_up", "intent": f"given-up-{finisher}"}
+    for _ in range(2):
+        assert from_format_7.new.ask("call", **call) == {"refused": "outcome-unknown"}
+        from_format_7.new.ask("age_claims")
+    for name in (finisher, "old", "new"):
+        assert getattr(from_format_7, name).ask("call", **call) == {"returned": "'declined'"}
+    assert runs(from_format_7.new, call["intent"]) == 2

@@ -1,7 +1,9 @@
 """Format 1 has no ``@once``, so this is imported on the first call."""
 
-from datetime import date
+from contextlib import suppress
+from datetime import date, timedelta
 from decimal import Decimal
+from functools import cache
 
 from django_idempotency import operations
 from django_idempotency.functions import once
@@ -62,3 +64,29 @@ def _refuse_once(intent):
 def busy_bank(op, *, intent):
     op.call("send", lambda _: _refuse_once(intent))
     return op.finish(dict)
+
+
+def _turn_away(_key):
+    raise operations.NotExecuted
+
+
+@cache
+def _declare_giving_up():
+    """Not on import, because earlier formats lack the option."""
+
+    @once(key="{intent}")
+    @operation("shop.gives_up", give_up_after=timedelta(milliseconds=1))
+    def pay(op, *, intent):
+        with suppress(operations.Declined):
+            op.call("send", _turn_away)
+        note(intent, "run")
+        if len(of(intent)["run"]) == 1:
+            raise OSError
+        return op.finish(lambda: "declined", status=402)
+
+    return pay
+
+
+def gives_up(intent):
+    """The first run is turned away, the second gives up and fails, and the third finishes."""
+    return _declare_giving_up()(intent=intent).data

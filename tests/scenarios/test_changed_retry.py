@@ -1,0 +1,91 @@
+"""A client keeps its key and changes the request, as with a new card token, before the first request has ended."""
+
+from __future__ import annotations
+
+import pickle
+from threading import Thread
+
+import pytest
+from django.db import connections
+from django.utils import translation
+
+from django_idempotency import KeyReused
+from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.functions import once
+
+from .phased_helpers import lapse, outside, own_registry, pay, payment, put_up, three_lines
+from .site import BODY, problem
+from .ways import every_framework, function
+
+__all__ = ["outside", "own_registry", "pay"]
+
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
+
+CHANGED = BODY | {"token": "another"}
+
+
+def assert_advises_no_new_key_until_the_payment_has_ended(site, way, pay, outside):
+    outside.answers = [TimeoutError()]
+    put_up(site, way, three_lines(pay))
+    assert site.send().status_code == 503
+    refused = site.send(body=CHANGED)
+    assert (refused.status_code, problem(refused), refused.json()["unfinished"]) == (422, "key-reused", True)
+    assert "unfinished" in refused.json()["detail"]
+    assert "new key" not in refused.json()["detail"]
+    assert "Retry-After" not in refused.headers
+
+    lapse()
+    assert site.send().status_code == 201
+    refused = site.send(body=CHANGED).json()
+    assert "new key" in refused["detail"]
+    assert "unfinished" not in refused
+
+
+@every_framework
+def test_a_changed_retry_of_a_held_payment_is_advised_no_new_key(site, way, pay, outside):
+    assert_advises_no_new_key_until_the_payment_has_ended(site, way, pay, outside)
+
+
+@pytest.mark.parametrize(("language", "title"), [("en", "still being processed"), ("de", "wird noch verarbeitet")])
+def test_a_changed_form_of_a_held_payment_is_not_told_to_open_its_page_anew(site, pay, outside, language, title):
+    outside.answers = [TimeoutError()]
+    put_up(site, function, three_lines(pay))
+    site.send()
+    with translation.override(language):
+        refused = site.send(body=CHANGED, headers={"Accept": "text/html", "Accept-Language": language})
+    assert refused.status_code == 422
+    assert title in refused.text
+    assert "anew" not in refused.text
+    assert "new key" not in refused.text
+
+
+def test_a_changed_retry_of_a_payment_that_is_still_running_is_advised_no_new_key(site, outside):
+    refusals = []
+
+    def retry_meanwhile():
+        try:
+            refusals.append(site.send(body=CHANGED))
+        finally:
+            connections.close_all()
+
+    def send(_key):
+        retry = Thread(target=retry_meanwhile)
+        retry.start()
+        retry.join()
+
+    outside.send = send
+    put_up(site, function, three_lines(payment(outside)))
+    assert site.send().status_code == 201
+    (refused,) = refusals
+    assert (refused.status_code, refused.json()["unfinished"]) == (422, True)
+
+
+def test_a_function_with_other_arguments_says_that_the_first_call_is_unfinished(pay, outside):
+    outside.answers = [TimeoutError()]
+    protected = once(key=lambda **_: "order 7")(pay)
+    with pytest.raises(OutcomeUnknown):
+        protected(amount=1)
+    with pytest.raises(KeyReused, match="unfinished") as raised:
+        protected(amount=2)
+    assert type(raised.value) is KeyReused
+    assert pickle.loads(pickle.dumps(raised.value)).is_unfinished
