@@ -30,7 +30,9 @@ def client_of(user):
 
 def pay(order, key, card="good", **more):
     url = f"/api/orders/{order.pk}/pay/"
-    return client_of(order.owner).post(url, {"card": card, **more}, format="json", headers={"Idempotency-Key": key})
+    # The processor remembers the keys of earlier tests, whose users may have had the same id.
+    headers = {"Idempotency-Key": f"{key}-{order.pk}"}
+    return client_of(order.owner).post(url, {"card": card, **more}, format="json", headers=headers)
 
 
 def status_of(order):
