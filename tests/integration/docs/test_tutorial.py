@@ -23,38 +23,44 @@ from django.test import TestCase
 from django_idempotency.testing import RetrySafety
 
 from . import operations, processor
-from .models import CardPayment
+from .models import Order
 
 send = processor.charge
 
 
 class PaymentTests(TestCase):
+    def setUp(self):
+        self.order = Order.objects.create(owner=User.objects.create(username="ann"), amount=1)
+
     def check(self, charge, **how):
         with mock.patch.object(processor, "charge", charge):
             RetrySafety().check(
-                "/api/card-payments/", {"amount": 1, "card": "tok_good"}, user=User.objects.create(username="ann"),
-                effects=CardPayment.objects.count, at_once=1, **how,
+                f"/api/orders/{self.order.pk}/pay/", {"card": "tok_good"}, user=self.order.owner,
+                effects=Order.objects.filter(status="paid").count, at_once=1, **how,
             )
 
     def test_the_payment_passes(self):
         spy = mock.Mock(wraps=send)
         self.check(spy, sent=lambda: spy.call_args_list)
 
-    def test_a_payment_whose_webhook_comes_first_stays_succeeded(self):
-        pk = operations.reserve(User.objects.create(username="ann").pk, 1, "")
-        for status in ("succeeded", "processing"):
-            self.assertEqual(operations.record(pk, {"id": "ch_1", "status": status})["status"], "succeeded")
+    def test_an_old_attempt_does_not_reopen_the_order(self):
+        operations.begin(self.order.pk, "new")
+        operations.reopen(self.order.pk, "old")
+        self.assertEqual(Order.objects.get().status, "paying")
+
+    def test_the_order_of_another_user_is_not_found(self):
+        self.client.force_login(User.objects.create(username="bob"))
+        url = f"/api/orders/{self.order.pk}/pay/"
+        self.assertEqual(self.client.post(url, {"card": "tok_good"}, headers={"Idempotency-Key": "k"}).status_code, 404)
 
     def test_a_random_key_fails(self):
-        with self.assertRaisesRegex(AssertionError, "'authorise' was sent again, and taken for a new one"):
+        with self.assertRaisesRegex(AssertionError, "'charge' was sent again, and taken for a new one"):
             self.check(lambda *body, key, timeout: send(*body, key=str(uuid4()), timeout=timeout))
 
-    def test_a_serial_reference_fails(self):
+    def test_a_random_reference_fails(self):
         spy = mock.Mock(wraps=send)
         with self.assertRaisesRegex(AssertionError, "After lost commits, a call differs"):
-            self.check(
-                lambda _, *rest, **how: spy(CardPayment.objects.get().pk, *rest, **how), sent=lambda: spy.call_args_list
-            )
+            self.check(lambda _, *rest, **how: spy(str(uuid4()), *rest, **how), sent=lambda: spy.call_args_list)
 ```
 
 ```sh
@@ -63,7 +69,7 @@ grep -x OK tests.log
 ```
 
 ```text
-Ran 4 tests in …
+Ran 5 tests in …
 OK
 ```
 """
