@@ -25,7 +25,17 @@ PICTURE = Path(__file__).resolve().parents[2] / "docs/_static/checkout.png"
 PATIENCE = 60.0
 """Seconds. A killed worker holds its key for three, and then the page tries again."""
 
-TROUBLES = {"nothing": 1, "request": 1, "answer": 2, "tap": 2, "reload": 2, "close": 2, "worker": 2, "bank": 2}
+TROUBLES = {
+    "nothing": 1,
+    "request": 1,
+    "answer": 2,
+    "tap": 2,
+    "reload": 2,
+    "rekey": 2,
+    "close": 2,
+    "worker": 2,
+    "bank": 2,
+}
 """How often somebody pays without protection."""
 
 # For the tables: what the page does is committed.
@@ -117,7 +127,7 @@ def test_with_protection_there_is_one_charge_and_without_there_may_be_two(browse
 def test_what_a_browser_repeats_by_itself_is_not_a_second_try(browser, processor):
     """Chromium does so on a connection that it had opened before."""
     customer = httpx.post(f"{browser.server}/checkout/customers/", trust_env=False, timeout=60).json()
-    body = {"account": customer["account"], "amount": 20_00, "currency": "EUR", "card": "good"}
+    body = {"card": "good"}
     headers = {
         "Authorization": f"Token {customer['token']}",
         "Content-Type": "application/json",
@@ -125,7 +135,7 @@ def test_what_a_browser_repeats_by_itself_is_not_a_second_try(browser, processor
     }
     before = len(processor.control.effects())
     for _ in range(2):
-        url = f"{browser.server}/unprotected/card-payments/"
+        url = f"{browser.server}/unprotected/orders/{customer['order']}/pay/"
         assert send(url, json.dumps(body).encode(), list(headers.items())).lost
     assert len(processor.control.effects()) == before + 1
 
@@ -148,6 +158,23 @@ def test_the_key_survives_a_reload_and_a_new_order_has_another(browser):
     browser.one("#again").click()
     assert until_ready(browser) == "Pay €20"
     assert key() != first
+
+
+def test_after_a_reload_with_a_new_key_the_order_refuses_a_second_charge(browser, processor):
+    def last_row():
+        return browser.ask("return document.querySelector('#rows tr:last-child').innerText")
+
+    before = len(processor.control.effects())
+    browser.one("#protection").click()
+    browser.one("[value=rekey]").click()
+    browser.one("#pay").click()
+    assert until_ready(browser) == "No answer. Try again"
+    eventually(lambda: "answered 201" in last_row(), "the first key has paid", within=PATIENCE)
+    pay(browser)
+    eventually(lambda: "answered 409" in last_row(), "the new key is refused", within=PATIENCE)
+    assert "new key" in last_row()
+    until_said(browser, "#with", "YOU PAID ONCE")
+    assert len(processor.control.effects()) == before + 1
 
 
 def test_the_switch_starts_a_new_order_after_a_payment(browser, processor):
@@ -205,6 +232,7 @@ def test_on_a_telephone_the_result_is_in_sight(browser):
 def test_the_readme_has_a_picture_of_it(browser, tmp_path):
     """``IDEMPOTENCY_SCREENSHOTS=1`` takes it anew. Otherwise it is seen whether it is of such a page still."""
     taken = PICTURE if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / PICTURE.name
+    browser.one("[value=rekey]").click()
     pay(browser)
     browser.one("#again").click()
     pay(browser)

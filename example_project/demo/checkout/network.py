@@ -40,7 +40,7 @@ class Network(FaultProxy):
             self._processor.plan(Fault.NO_ANSWER_AFTER_EFFECT)
         (answer,) = self._send_upstream(request, copies=1)
         # A page that is reloaded or closed must miss the response too, however fast the API is.
-        if failure in (b"answer", b"reload", b"close"):
+        if failure in (b"answer", b"reload", b"rekey", b"close"):
             return b""
         return answer
 

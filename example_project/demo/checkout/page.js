@@ -5,6 +5,7 @@ const euros = (cents) => `€${cents / 100}`;
 const seconds = (count) => new Promise((resume) => setTimeout(resume, count * 1000));
 
 // The key is made with the order and kept with it, so whoever reloads the page or closes the tab sends the same again.
+// The trouble "rekey" is a page that makes a new key each time it loads. Then only the order prevents a second charge.
 let order = JSON.parse(localStorage.getItem("order"));
 // The last order with protection, and the last without.
 const tried = JSON.parse(localStorage.getItem("tried")) ?? {};
@@ -14,7 +15,10 @@ async function startOrder(isProtected) {
   isBusy = true;
   if (order) show();
   const customer = await (await fetch("checkout/customers/", { method: "POST" })).json();
-  order = { ...customer, key: crypto.randomUUID(), isPaid: false, said: "no answer", wait: 0, attempts: [], facts: NOTHING };
+  order = {
+    id: customer.order, token: customer.token, key: crypto.randomUUID(),
+    isPaid: false, isRefused: false, said: "no answer", wait: 0, attempts: [], facts: NOTHING,
+  };
   isBusy = false;
   $("#protection").checked = isProtected;
   show();
@@ -30,7 +34,7 @@ async function pay() {
   }
   isBusy = true;
   const attempts = trouble === "tap" ? [send(), send()] : [send(trouble)];
-  if (trouble === "reload") return location.reload();
+  if (trouble === "reload" || trouble === "rekey") return location.reload();
   if (trouble === "close") return location.replace("closed/");
   await Promise.all(attempts);
   isBusy = false;
@@ -38,17 +42,18 @@ async function pay() {
 }
 
 async function send(trouble = "nothing") {
-  const attempt = { said: "asked to pay…" };
+  const attempt = { key: order.key, said: "asked to pay…" };
   order.attempts.push(attempt);
   show();
-  const response = await fetch(order.isProtected ? "api/card-payments/" : "unprotected/card-payments/", {
+  const response = await fetch(`${order.isProtected ? "api" : "unprotected"}/orders/${order.id}/pay/`, {
     method: "POST",
     headers: { ...authHeaders(), "Content-Type": "application/json", "Idempotency-Key": order.key, "Goes-Wrong": trouble },
-    body: JSON.stringify({ account: order.account, amount: PRICE, currency: "EUR", card: "good" }),
+    body: JSON.stringify({ card: "good" }),
     keepalive: true, // The request arrives even if the page is left.
   }).catch(() => null);
   order.said = attempt.said = describe(response);
   order.isPaid ||= Boolean(response?.ok);
+  order.isRefused ||= isRefusedByOrder(response);
   await refreshFacts();
   attempt.facts = order.facts;
   const wait = Number(response?.headers.get("Retry-After"));
@@ -59,9 +64,13 @@ async function send(trouble = "nothing") {
   if (wait && !order.isPaid) await send();
 }
 
+// The 409 of a key that is still running says when to retry. That of the order is final.
+const isRefusedByOrder = (response) => response?.status === 409 && !response.headers.has("Retry-After");
+
 function describe(response) {
   if (!response) return "no answer";
   if (response.ok) return response.headers.has("Idempotent-Replayed") ? "paid (the first answer)" : "paid";
+  if (isRefusedByOrder(response)) return "already paid, or being paid";
   return { 409: "still running", 503: "not known yet" }[response.status] ?? `error ${response.status}`;
 }
 
@@ -69,8 +78,11 @@ const authHeaders = () => ({ Authorization: `Token ${order.token}` });
 
 async function refreshFacts() {
   const askedOrder = order; // A new order may start before the response arrives.
-  const response = await fetch(`checkout/facts/${order.key}/`, { headers: authHeaders() }).catch(() => null);
+  const { key } = order.attempts.at(-1) ?? order;
+  const response = await fetch(`checkout/facts/${key}/`, { headers: authHeaders() }).catch(() => null);
   if (response?.ok) askedOrder.facts = await response.json();
+  // A page whose key was refused learns from the order how the other attempt has ended.
+  askedOrder.isPaid ||= askedOrder.isRefused && askedOrder.facts.status === "paid";
   show();
 }
 
@@ -105,7 +117,10 @@ function nameButton() {
 }
 
 function asRow(attempt, number, all) {
-  const said = attempt ? `${number}. ${attempt.said}` : `the key ${order.key.slice(0, 4)}…`;
+  const firstKey = (order.attempts[0] ?? order).key;
+  let said = `the key ${firstKey.slice(0, 4)}…`;
+  if (attempt?.key === firstKey) said = `${number}. ${attempt.said}`;
+  else if (attempt) said = `${number}. new key ${attempt.key.slice(0, 4)}…: ${attempt.said}`;
   // The last line shows what is true now, the others what was true then.
   const isLast = number === all.length - 1;
   let facts = order.facts;
@@ -151,6 +166,7 @@ $("#again").addEventListener("click", async () => {
 if (order) {
   for (const attempt of order.attempts) if (!attempt.facts) order.said = attempt.said = "no answer";
   order.wait = 0;
+  if (order.trouble === "rekey") order.key = crypto.randomUUID();
   await refreshFacts();
 } else {
   await startOrder(false);

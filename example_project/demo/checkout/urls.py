@@ -13,5 +13,6 @@ urlpatterns = [
     path("checkout/customers/", views.new_customer),
     path("checkout/facts/<str:key>/", views.facts),
     path("unprotected/card-payments/", views.pay_unprotected),
+    path("unprotected/orders/<uuid:pk>/pay/", views.pay_order_unprotected),
     path("", include("example_project.urls")),
 ]

@@ -1,9 +1,9 @@
-"""The views of the checkout page, including a payment without protection."""
+"""The views of the checkout page, including payments without protection."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 from django.conf import settings
 from django.http import FileResponse, HttpRequest
@@ -15,11 +15,11 @@ from rest_framework.response import Response
 
 from django_idempotency.models import IdempotencyKey
 
-from ...payments import cards, processor
-from ...payments.factories import AccountFactory, TokenFactory
-from ...payments.models import Account, CardPayment
-from ...payments.operations import authorise
-from ...payments.serializers import CardPaymentRequest, CardPaymentSerializer
+from ...payments import cards, orders, processor
+from ...payments.factories import OrderFactory, TokenFactory
+from ...payments.models import Account, Order
+from ...payments.operations import authorise, charge_order
+from ...payments.serializers import CardPaymentRequest, CardPaymentSerializer, PayOrderRequest
 
 _FOLDER = Path(__file__).parent
 
@@ -41,9 +41,20 @@ def script(request: HttpRequest) -> FileResponse:
 @authentication_classes([])
 @permission_classes([])
 def new_customer(request: Request) -> Response:
-    """Create a customer for one order, so that all their charges belong to that order."""
-    account = AccountFactory.create(name="Checkout", funds=0)
-    return Response({"account": account.pk, "token": TokenFactory.create(user=account.owner).key})
+    """Create a customer with one order."""
+    order = OrderFactory.create(amount=20_00)
+    return Response({"order": order.pk, "token": TokenFactory.create(user=order.owner).key})
+
+
+@api_view(["POST"])
+def pay_order_unprotected(request: Request, pk: UUID) -> Response:
+    """Pay an order without a key or a guard. Do not copy this: each request charges the card again."""
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    serializer = PayOrderRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    card = serializer.validated_data["card"]
+    charge = charge_order(str(order.pk), order.amount, card, settings.PROCESSOR_TIMEOUT, key=str(uuid4()))
+    return Response(orders.book(str(order.pk), charge["id"]), status=201)
 
 
 @api_view(["POST"])
@@ -60,14 +71,14 @@ def pay_unprotected(request: Request) -> Response:
 
 @api_view(["GET"])
 def facts(request: Request, key: str) -> Response:
-    """Return the state of a key, and what the processor has charged the customer."""
-    payments = CardPayment.objects.filter(account__owner_id=request.user.pk)
-    charges = []
-    for payment in payments:
-        charges += processor.look_up(reference=str(payment.pk))
+    """Return the state of a key and of the customer's order, and what the processor has charged for it."""
+    order = get_object_or_404(Order, owner=request.user)
+    charges = processor.look_up(reference=str(order.pk))
     amounts = [charge["amount"] for charge in charges if charge["status"] == "succeeded"]
     record = IdempotencyKey.objects.filter(key=key).first()
-    return Response({"record": _describe(record), "charges": len(amounts), "taken": sum(amounts)})
+    return Response(
+        {"record": _describe(record), "status": order.status, "charges": len(amounts), "taken": sum(amounts)}
+    )
 
 
 def _describe(record: IdempotencyKey | None) -> str:
