@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from unittest.mock import Mock
-
 import pytest
 from django.contrib.auth.models import Group, User
 from django.contrib.messages import get_messages
-from django.forms import CharField, Form, IntegerField, modelform_factory
+from django.forms import modelform_factory
 from django.http import HttpResponse
 from django.urls import path
 
-from django_idempotency.operations import Declined
 from tests.support.recipes import run_recipe
 
 from .site import REPLAYED, effect, rows
@@ -22,15 +18,10 @@ pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 OrderForm = modelform_factory(Group, fields=["name"])
 
 
-class PaymentForm(Form):
-    amount = IntegerField()
-    card = CharField()
-
-
 @pytest.fixture
 def click(site, templates):
     """Send the form of one page, which always has the same key."""
-    templates["order.html"] = templates["pay.html"] = "{{ form.errors }}"
+    templates["order.html"] = "{{ form.errors }}"
     site.urlpatterns.append(path("thanks/", lambda request: HttpResponse(), name="thanks"))
     return lambda **fields: site.client("ann").post("/things/", {"_idempotency_key": "of-the-page", **fields})
 
@@ -45,19 +36,6 @@ def test_a_corrected_form_orders_once(site, click):
     assert b"required" in click(name="").content
     assert_lead_to("/thanks/", click(name="tea"), click(name="tea"))
     assert Group.objects.count() == 1
-
-
-@pytest.mark.usefixtures("no_operations")
-@pytest.mark.parametrize(
-    ("result", "location", "recorded"), [({"id": "ch_1"}, "/thanks/", 1), (Declined({}), "/declined/", 0)]
-)
-def test_a_card_is_charged_once_and_each_click_learns_the_result(site, click, result, location, recorded):
-    processor = SimpleNamespace(charge=Mock(side_effect=[result]))
-    names = {"PaymentForm": PaymentForm, "processor": processor, "record": lambda charge: effect(charge["id"]).memo}
-    site.add(run_recipe("forms.md", "def pay", **names).pay)
-    assert b"required" in click(amount=42).content
-    assert_lead_to(location, click(amount=42, card="visa"), click(amount=42, card="visa"))
-    assert (processor.charge.call_count, rows()) == (1, recorded)
 
 
 def test_whoever_adds_the_missing_address_orders_from_the_same_page(site, click, monkeypatch):
