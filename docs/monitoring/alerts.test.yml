@@ -178,3 +178,16 @@ tests:
       - expr: count by (alertname, system) (ALERTS{alertname="IdempotencyResendingEnds", alertstate="firing"})
         eval_time: 37m
         exp_samples: [{labels: '{alertname="IdempotencyResendingEnds", system="bank"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: django_idempotency_unfinished_waiting{database="default", operation="pay", system="bank", cause="code_error", instance="a"}
+        values: 0x9 1x10
+      - series: django_idempotency_unfinished_waiting{database="default", operation="refund", system="bank", cause="no_answer", instance="a"}
+        values: 1x20
+    promql_expr_test:
+      - expr: count by (alertname, operation) (ALERTS{alertname="IdempotencyCodeError", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: []
+      - expr: count by (alertname, operation) (ALERTS{alertname="IdempotencyCodeError", alertstate="firing"})
+        eval_time: 13m
+        exp_samples: [{labels: '{alertname="IdempotencyCodeError", operation="pay"}', value: 1}]

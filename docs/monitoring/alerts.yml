@@ -35,6 +35,18 @@ groups:
             number if that many wait on an ordinary day.
           runbook_url: https://docs.example.com/how-to/alerts.html#idempotencywaitingforsystem
 
+      - alert: IdempotencyCodeError
+        expr: |
+          max by (database, operation) (django_idempotency_unfinished_waiting{cause="code_error"}) > 0
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: '{{ $labels.operation }} on {{ $labels.database }} fails in the code or the settings of the project'
+          why: >-
+            Waiting does not help, and a call with a wrong API key is given up after five minutes by default.
+          runbook_url: https://docs.example.com/how-to/alerts.html#idempotencycodeerror
+
       - alert: IdempotencyResendingEnds
         expr: |
           min by (database, operation, system) (
