@@ -6,12 +6,15 @@ the URLs instead, so that the rest of the example runs without the extra ``strip
 
 from __future__ import annotations
 
+import logging
 import time
 from contextlib import suppress
 from datetime import timedelta
+from inspect import unwrap
 from typing import Any
 from urllib.parse import urljoin
 
+import stripe
 from celery import shared_task
 from django.conf import settings
 from django.urls import reverse
@@ -24,31 +27,57 @@ from django_idempotency.tasks import IdempotentTask
 from . import orders
 from .models import Order, Product
 
+logger = logging.getLogger(__name__)
+
 STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
 
 PRICE = 2000
 """The price of a book, and of a month in the club, in euro cents."""
 
 
-@operation("bookshop.start_checkout", systems=STRIPE.systems)
-def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
-    order = op.phase("order", lambda: Order.objects.create(owner_id=owner, product=product).pk)
+@operation("bookshop.pay_order", systems=STRIPE.systems)
+def pay_order(op: Op, *, order: str, site: str) -> Answer:
     order_page = urljoin(site, reverse("bookshop:order", args=[order]))
-    params = op.phase("params", lambda: describe_session(order, product, order_page))
+    attempt = op.derived_key("session")
+    if not op.phase("begin", lambda: orders.begin(order, attempt)):
+        return op.finish(lambda: None, status=303, headers=[("Location", order_page)])
+    params = op.phase("params", lambda: describe_session(order, order_page))
     try:
         session = STRIPE.call(op, "session", STRIPE.client.v1.checkout.sessions.create, params, is_harmless=True)
     except Declined:
-        return op.finish(
-            lambda: orders.fail_if_open(order, session=None), status=303, headers=[("Location", order_page)]
-        )
+        return op.finish(lambda: orders.fail(order, attempt), status=303, headers=[("Location", order_page)])
 
     def save_session() -> None:
-        Order.objects.filter(pk=order).update(session=session["id"])
+        Order.objects.filter(pk=order, attempt=attempt).update(session=session["id"])
 
     return op.finish(save_session, status=303, headers=[("Location", session["url"])])
 
 
-def describe_session(order: str, product: str, order_page: str) -> dict[str, Any]:
+@operation("bookshop.start_checkout", systems=STRIPE.systems)
+def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
+    """Place an order and pay it, with one click. Each key places another order."""
+    order = op.phase("order", lambda: Order.objects.create(owner_id=owner, product=product).pk)
+    answer: Answer = unwrap(pay_order)(op, order=order, site=site)  # Its steps become those of this operation.
+    return answer
+
+
+def expire_left_session(order: Order) -> None:
+    """Close a session that waits for the customer, so that another one can begin."""
+    if order.status != "paying" or order.session is None:
+        return
+    sessions = STRIPE.client.v1.checkout.sessions
+    try:
+        session = sessions.retrieve(order.session)
+        if session.status == "open":
+            session = sessions.expire(session.id)
+    except stripe.StripeError:
+        logger.exception("Order %s keeps its session, which may still be paid.", order.pk)
+        return
+    orders.record_session(session.to_dict())
+
+
+def describe_session(order: str, order_page: str) -> dict[str, Any]:
+    product = Order.objects.get(pk=order).product
     price = {"currency": "eur", "unit_amount": PRICE, "product_data": {"name": Product(product).label}}
     in_two_hours = int(time.time()) + 2 * 3600
     params = {"mode": "payment", "success_url": order_page, "expires_at": in_two_hours, "metadata": {"order": order}}
@@ -79,6 +108,9 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
 
 @operation("bookshop.charge_promptly", systems=STRIPE.systems)
 def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
+    attempt = op.derived_key("authorize")
+    if not op.phase("begin", lambda: orders.begin(order, attempt)):
+        return op.finish(lambda: None, status=409)
     intents = STRIPE.client.v1.payment_intents
     params = describe_charge(customer, card)
     params["capture_method"] = "manual"
@@ -86,7 +118,7 @@ def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
     try:
         intent = STRIPE.payment_intents.create(op, "authorize", params)
     except Declined:
-        return op.finish(lambda: orders.advance(order, "failed"), status=402)
+        return op.finish(lambda: orders.fail(order, attempt), status=402)
 
     is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))
     if not is_late:
@@ -96,7 +128,7 @@ def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
 
     with suppress(Declined):  # The hold has ended already.
         STRIPE.call(op, "cancel", intents.cancel, intent["id"], keep_trying=True)
-    return op.finish(lambda: orders.advance(order, "failed"), status=402)
+    return op.finish(lambda: orders.fail(order, attempt), status=402)
 
 
 def describe_charge(customer: str, card: str) -> dict[str, Any]:

@@ -15,16 +15,15 @@ from .models import Credit, Order, Product, Renewal, Shipment
 logger = logging.getLogger(__name__)
 
 
-@transaction.atomic
-def advance(pk: str, status: str) -> None:
-    statuses = ["open", "processing", "failed", "paid"]
-    order = Order.objects.select_for_update().get(pk=pk)
-    if statuses.index(status) <= statuses.index(order.status):
-        return
-    order.status = status
-    order.save()
-    if status == "paid" and order.product == Product.BOOK:
-        Shipment.objects.create(order=order)
+def begin(pk: str, attempt: str) -> bool:
+    """Return False if the order is paid or being paid."""
+    payable = Order.objects.filter(pk=pk, status__in=["open", "failed"])
+    return bool(payable.update(status="paying", attempt=attempt, session=None))
+
+
+def fail(pk: str, attempt: str) -> None:
+    """Let the customer try again. Call this only if the attempt can no longer succeed."""
+    Order.objects.filter(pk=pk, status="paying", attempt=attempt).update(status="failed")
 
 
 @transaction.atomic
@@ -33,9 +32,11 @@ def record_payment(pk: str | None, payment: str) -> None:
     if order is None:
         logger.error("The payment %s belongs to no order.", payment)
     elif not order.paid_by:
+        order.status = "paid"
         order.paid_by = payment
         order.save()
-        advance(order.pk, "paid")
+        if order.product == Product.BOOK:
+            Shipment.objects.create(order=order)
     elif order.paid_by != payment:
         logger.error("Order %s was paid a second time. Refund %s, and cancel any subscription of it.", pk, payment)
 
@@ -49,17 +50,10 @@ def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None
     order = Order.objects.select_for_update().filter(is_its_order).first()
     if session["status"] == "complete" and session["payment_status"] != "unpaid":
         record_payment(order.pk if order else None, session["id"])
-    elif order is None:
+    elif order is None or order.session != session["id"]:  # A late event must not end a newer attempt.
         return
-    elif session["status"] == "complete":
-        advance(order.pk, "failed" if has_failed else "processing")
-    elif session["status"] == "expired":
-        fail_if_open(order.pk, session=session["id"])
-
-
-def fail_if_open(pk: str, *, session: str | None) -> None:
-    """Fail an order, unless a payment has begun or the customer has another session."""
-    Order.objects.filter(pk=pk, status="open", session=session).update(status="failed")
+    elif has_failed or session["status"] == "expired":
+        fail(order.pk, order.attempt)
 
 
 @transaction.atomic

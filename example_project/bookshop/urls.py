@@ -7,5 +7,6 @@ app_name = "bookshop"
 urlpatterns = [
     path("", views.buy, name="buy"),
     path("orders/<slug:pk>/", views.show_order, name="order"),
+    path("orders/<slug:pk>/pay/", views.pay, name="pay"),
     path("events/", views.stripe_event),
 ]

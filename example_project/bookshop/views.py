@@ -11,6 +11,7 @@ from django.http import HttpRequest, HttpResponse
 from django.shortcuts import get_object_or_404
 from django.template.response import TemplateResponse
 from django.views.decorators.cache import never_cache
+from django.views.decorators.http import require_POST
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
@@ -19,7 +20,7 @@ from django_idempotency.signatures import StripeSignature
 from django_idempotency.webhooks import webhook_policy
 
 from . import orders
-from .checkout import STRIPE, start_checkout
+from .checkout import STRIPE, expire_left_session, pay_order, start_checkout
 from .events import handle_event
 from .models import Order, Product
 
@@ -43,11 +44,21 @@ def buy(request: HttpRequest) -> HttpResponse:
     return TemplateResponse(request, "bookshop/buy.html", {"form": form})
 
 
+@require_POST
+@login_required(login_url="rest_framework:login")
+@idempotent_view(key=from_form, mode=IdempotencyMode.PHASED)
+def pay(request: HttpRequest, pk: str) -> HttpResponse:
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    expire_left_session(order)
+    pay_order(order=order.pk, site=request.build_absolute_uri("/"))
+    return HttpResponse()  # The response gets the status and the Location of the operation.
+
+
 @never_cache
 @login_required(login_url="rest_framework:login")
 def show_order(request: HttpRequest, pk: str) -> HttpResponse:
     order = get_object_or_404(Order, pk=pk, owner=request.user)
-    if order.status == "open" and order.session:
+    if order.status == "paying" and order.session:
         try:
             session = STRIPE.client.v1.checkout.sessions.retrieve(order.session)
         except stripe.StripeError:

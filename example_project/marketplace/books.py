@@ -7,16 +7,33 @@ from uuid import UUID, uuid5
 
 from django_idempotency.outbox import stage
 
-from .models import Payment, Refund
+from .models import Order, Payment, Refund
 from .tasks import send_receipt
 
 
-def reserve(payment_id: str, owner: int, amount: int) -> str:
+def reserve(payment_id: str, owner: int, amount: int, order: Order | None = None) -> str:
     """Create a payment, and return its id."""
     while Payment.objects.filter(pk=payment_id).exists():  # An expired key may be used for a new payment.
         payment_id = str(uuid5(UUID(payment_id), "next"))
-    payment = Payment.objects.create(pk=payment_id, owner_id=owner, amount=amount)
+    payment = Payment.objects.create(pk=payment_id, owner_id=owner, amount=amount, order=order)
     return payment.pk
+
+
+def begin(pk: int, payment_id: str) -> dict[str, Any] | None:
+    """Create the order's next payment. Return None if the order is paid or being paid."""
+    has_begun = Order.objects.filter(pk=pk, status="open").update(status="paying")
+    if not has_begun:
+        return None
+    order = Order.objects.get(pk=pk)
+    order.attempt = reserve(payment_id, order.owner_id, order.amount, order)
+    order.save()
+    return {"id": order.attempt, "amount": order.amount}
+
+
+def reopen(payment: Payment) -> None:
+    """Call this only if the payment can no longer succeed."""
+    if payment.order_id:
+        Order.objects.filter(pk=payment.order_id, status="paying", attempt=payment.pk).update(status="open")
 
 
 def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
@@ -31,13 +48,18 @@ def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
         payment.intent = intent
         payment.save()
         if status == "succeeded":
+            if payment.order_id:
+                Order.objects.filter(pk=payment.order_id).update(status="paid", charge=intent)
             stage(send_receipt, payment=pk)
+        elif status == "canceled":
+            reopen(payment)
     return {"id": pk, "status": payment.status}
 
 
 def record_refusal(pk: str, refusal: dict[str, Any]) -> dict[str, Any]:
     """Mark the payment as failed, and return it with Stripe's error code."""
     body = record_payment(pk, refusal["payment_intent"], "failed")
+    reopen(Payment.objects.get(pk=pk))  # Nobody has got the client secret, so nobody can try this intent again.
     body["code"] = refusal["code"]
     return body
 

@@ -6,24 +6,43 @@ the URLs instead, so that the rest of the example runs without the extra ``strip
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import Any
 
+import stripe
 from django.conf import settings
+from django.db import transaction
 
 from django_idempotency.operations import Answer, Declined, Op, operation
 from django_idempotency.stripe import Stripe
 
 from . import books
+from .models import Order, Payment
+
+logger = logging.getLogger(__name__)
 
 STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
 
 BANK_DEBITS = ["sepa_debit", "acss_debit", "au_becs_debit", "bacs_debit", "nz_bank_account", "us_bank_account"]
 
 
+@operation("marketplace.pay_order", systems=STRIPE.systems)
+def pay_order(op: Op, *, order: int, token: str) -> Answer:
+    payment = op.phase("begin", lambda: books.begin(order, op.derived_key("begin")))
+    if payment is None:
+        return op.finish(lambda: {"detail": "This order is paid, or is being paid."}, status=409)
+    return charge(op, payment["id"], payment["amount"], token)
+
+
 @operation("marketplace.pay", systems=STRIPE.systems)
 def pay(op: Op, *, owner: int, amount: int, token: str) -> Answer:
+    """Take a payment that a customer may mean twice, such as a tip. Each key pays, so never use it for an order."""
     payment_id = op.phase("reserve", lambda: books.reserve(op.derived_key("reserve"), owner, amount))
+    return charge(op, payment_id, amount, token)
+
+
+def charge(op: Op, payment_id: str, amount: int, token: str) -> Answer:
     params = {
         "amount": amount,
         "currency": "eur",
@@ -44,6 +63,23 @@ def pay(op: Op, *, owner: int, amount: int, token: str) -> Answer:
         return body
 
     return op.finish(record)
+
+
+def cancel_left_payment(order: Order) -> None:
+    """Cancel a payment that waits for the customer, so that another one can begin."""
+    payment = Payment.objects.filter(pk=order.attempt).first()
+    if order.status != "paying" or payment is None or payment.intent is None:
+        return
+    intents = STRIPE.client.v1.payment_intents
+    try:
+        intent = intents.retrieve(payment.intent)
+        if intent.status in ("requires_action", "requires_payment_method"):
+            intent = intents.cancel(intent.id)
+    except stripe.StripeError:
+        logger.exception("%s keeps its payment, which may still succeed.", order)
+        return
+    with transaction.atomic():
+        books.record_payment(payment.pk, intent.id, intent.status)
 
 
 @operation("marketplace.refund", systems=STRIPE.systems)

@@ -9,7 +9,7 @@ from django.http import HttpRequest, HttpResponse
 from django.shortcuts import get_object_or_404
 from rest_framework import serializers
 from rest_framework.decorators import api_view, permission_classes
-from rest_framework.permissions import IsAdminUser
+from rest_framework.permissions import IsAdminUser, IsAuthenticated
 from rest_framework.request import Request
 from rest_framework.response import Response
 
@@ -21,7 +21,7 @@ from django_idempotency.signatures import StripeSignature
 from django_idempotency.webhooks import webhook_policy
 
 from . import books, checkout
-from .models import Payment
+from .models import Order, Payment
 
 logger = logging.getLogger(__name__)
 
@@ -30,13 +30,29 @@ class AmountRequest(serializers.Serializer[Any]):
     amount = serializers.IntegerField(min_value=1, max_value=999_999_99)
 
 
-class PaymentRequest(AmountRequest):
+class TokenRequest(serializers.Serializer[Any]):
     token = serializers.CharField(max_length=255)
+
+
+class PaymentRequest(AmountRequest, TokenRequest):
+    pass
 
 
 class PurchaseRequest(PaymentRequest):
     # A real shop takes the seller and the amount from its own order, not from the client.
     seller = serializers.CharField(max_length=255)
+
+
+@idempotent(mode=IdempotencyMode.PHASED)
+@api_view(["POST"])
+@permission_classes([IsAuthenticated])
+def pay_order(request: Request, pk: int) -> Response:
+    order = get_object_or_404(Order, pk=pk, owner=request.user)
+    serializer = TokenRequest(data=request.data)
+    serializer.is_valid(raise_exception=True)
+    checkout.cancel_left_payment(order)
+    answer = checkout.pay_order(order=order.pk, token=serializer.validated_data["token"])
+    return Response(answer.data, status=answer.status)
 
 
 @idempotent(mode=IdempotencyMode.PHASED)

@@ -29,7 +29,7 @@ def test_djstripe_fulfils_a_delayed_payment_once(shop):
     session = shop.start()
     shop.stripe.complete(session, "unpaid")
     shop.deliver()
-    assert Order.objects.get().status == "processing"
+    assert Order.objects.get().status == "paying"
     for _ in range(2):
         shop.stripe.change(session, "async_payment_succeeded", payment_status="paid")
     shop.deliver()

@@ -1,4 +1,4 @@
-"""The bookshop of the example in this process, with the real SDK, which talks only to a stand-in."""
+"""The example's shops with Stripe in this process, with the real SDK, which talks only to a stand-in."""
 
 import json
 from importlib import import_module
@@ -22,12 +22,14 @@ SECRET = "whsec_for_tests"
 
 @pytest.fixture(scope="session")
 def imported_shop():
-    """Import the shop, and keep its operations out of the registry that other tests see."""
+    """Import the shops, and keep their operations out of the registry that other tests see."""
     with CheckoutStandIn() as server:
         account = {"STRIPE_API_KEY": "sk_test_none", "STRIPE_WEBHOOK_SECRET": SECRET, "STRIPE_URL": server.url}
         with patch.dict(load_operations()) as registry, override_settings(**account):
             import_module("example_project.bookshop.urls")
-            operations = {name: each for name, each in registry.items() if name.startswith("bookshop.")}
+            import_module("example_project.marketplace.urls")
+            apps = ("bookshop.", "marketplace.")
+            operations = {name: each for name, each in registry.items() if name.startswith(apps)}
         yield server, operations
 
 
@@ -42,6 +44,7 @@ def shop(committed, imported_shop, settings, monkeypatch):
     urls.urlpatterns = [
         path("", include("example_project.urls")),
         path("bookshop/", include("example_project.bookshop.urls")),
+        path("marketplace/", include("example_project.marketplace.urls")),
     ]
     settings.ROOT_URLCONF = urls
     with patch.dict(load_operations(), operations):

@@ -22,8 +22,16 @@ class CheckoutStandIn(StandIn):
     def create_session(self, params):
         session = self.add("checkout.session", params, status="open", payment_status="unpaid", customer=None)
         self.events.pop()  # Stripe has no event for a new session.
+        session["amount_total"] = int(params["line_items[0][price_data][unit_amount]"])
         session.update(url=f"{self.url}/pay/{session['id']}", success_url=params["success_url"], mode=params["mode"])
         self.subscription_metadata = {"order": params.get("subscription_data[metadata][order]")}
+        return 200, session
+
+    def create_expire(self, params):
+        session = self.objects[params["id"]]
+        if session["status"] != "open":
+            return error(400)
+        self.change(session, "expired", status="expired")
         return 200, session
 
     def complete(self, session, payment_status="paid"):
@@ -44,7 +52,7 @@ class CheckoutStandIn(StandIn):
         return invoice
 
     def create_payment_intent(self, params):
-        return super().create_payment_intent(params | {"confirmation_token": params["payment_method"]})
+        return super().create_payment_intent({"confirmation_token": params.get("payment_method")} | params)
 
 
 class CheckoutHandler(Handler):

@@ -128,7 +128,8 @@ class StandIn(ThreadingHTTPServer):
             return error(400, param="confirmation_token")
         if status == "succeeded" and params.get("capture_method") == "manual":
             status = "requires_capture"
-        intent = self.add("payment_intent", params, status="requires_payment_method", client_secret="for the browser")
+        intent = self.add("payment_intent", params, status="requires_payment_method")
+        intent["client_secret"] = f"{intent['id']}_secret"
         if params.get("confirm"):
             self.advance(intent, status)
         return error(402, **DECLINE, payment_intent=intent) if status == "payment_failed" else (200, intent)
@@ -214,7 +215,7 @@ class Handler(BaseHTTPRequestHandler):
         return urlsplit(self.path).path.rpartition("/")[2]
 
     def do_POST(self):
-        form = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        form = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         if response := self.server.post(*self.read(form), self.headers["Idempotency-Key"]):
             self.respond(*response)
 
@@ -225,7 +226,7 @@ class Handler(BaseHTTPRequestHandler):
                 params["metadata"][name.removeprefix("metadata[")[:-1]] = value
             else:
                 params[name] = int(value) if name == "amount" else value
-        if action := re.fullmatch(r"/v1/payment_intents/(.+)/(capture|cancel)", self.path):
+        if action := re.fullmatch(r"/v1/(?:payment_intents|checkout/sessions)/(.+)/(capture|cancel|expire)", self.path):
             return action[2], params | {"id": action[1]}
         return urlsplit(self.path).path.removeprefix("/v1/").removesuffix("s"), params
 

@@ -1,10 +1,11 @@
 """The guide to Checkout and subscriptions."""
 
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from threading import Barrier, Event, get_ident
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 import pytest
 from celery.exceptions import Retry
@@ -97,53 +98,67 @@ def test_a_refused_session_is_logged_and_leads_to_the_page_of_the_failed_order(s
     assert "Stripe has refused a request" in caplog.text
 
 
-@pytest.fixture
-def tabs(shop):
-    """Two sessions of a shop whose order exists before the click."""
-    shop.start()
-    open_another_tab(shop)
-    return shop.stripe.all("checkout.session")
+def press_pay(shop):
+    """Pay from the page of the order, under a new key. Return where that leads."""
+    page = shop.browser.get(f"/bookshop/orders/{Order.objects.get().pk}/").content.decode()
+    action = re.search(r'action="(.+?)"', page)[1]
+    key = re.search(r'name="_idempotency_key" value="(.+?)"', page)[1]
+    return shop.browser.post(action, {"_idempotency_key": key})["Location"]
 
 
-def open_another_tab(shop):
-    with patch.object(Order.objects, "create", return_value=Order.objects.get()):
-        run_operation(shop.checkout.start_checkout, owner=shop.user.pk, product="book", site="http://testserver/")
-
-
-@pytest.mark.parametrize("paid", [0, 1])
 @pytest.mark.parametrize("in_order", [list, reversed])
-def test_an_order_ships_once_whichever_of_its_sessions_is_paid(shop, tabs, caplog, paid, in_order):
-    shop.stripe.complete(tabs[paid])
-    shop.stripe.complete(tabs[paid])
-    shop.stripe.change(tabs[1 - paid], "expired", status="expired")
+def test_a_second_tab_expires_the_first_session_whose_late_event_frees_nothing(shop, caplog, in_order):
+    first = shop.start()
+    location = press_pay(shop)
+    (second,) = shop.stripe.all("checkout.session", status="open")
+    assert (first["status"], location) == ("expired", second["url"])
+    shop.deliver(shop.stripe.events)
+    assert_order("paying", shipments=0)
+
+    shop.stripe.complete(second)
+    shop.stripe.complete(second)
     shop.deliver(in_order(shop.stripe.take_events()))
     assert_order("paid", shipments=1)
     assert "ERROR" not in caplog.text
     assert reconcile(shop.stripe, *BY_SESSION) == 0
 
 
-def test_an_expired_or_refused_session_does_not_fail_an_order_whose_debit_is_pending(shop, tabs):
-    shop.stripe.complete(tabs[0], "unpaid")
-    shop.stripe.change(tabs[1], "expired", status="expired")
-    shop.deliver()
-    shop.stripe.faults["session"] = ["saved 500"]
-    open_another_tab(shop)
-    assert_order("processing", shipments=0)
-    assert reconcile(shop.stripe, *BY_SESSION) == 0
+def test_no_session_begins_for_an_order_whose_debit_is_pending(shop):
+    session = shop.start()
+    shop.stripe.complete(session, "unpaid")
+    assert press_pay(shop) == session["success_url"]
+    assert_order("paying", shipments=0)
+    assert shop.stripe.posts == ["session"]
+
+
+@pytest.mark.parametrize("fault", [BUSY, "lost request"], ids=str)
+def test_no_session_begins_unless_stripe_has_expired_the_one_before(shop, fault):
+    session = shop.start()
+    shop.stripe.faults["expire"] = [fault]
+    assert press_pay(shop) == session["success_url"]
+    assert shop.stripe.all("checkout.session") == [session]
+
+
+def test_a_saved_card_is_not_charged_while_a_session_can_be_paid(shop):
+    shop.start()
+    answer = run_operation(shop.checkout.charge_promptly, order=Order.objects.get().pk, customer="cus_1", card="card")
+    assert (answer.status, shop.stripe.posts) == (409, ["session"])
 
 
 def test_a_session_that_only_saves_a_card_pays_for_nothing(shop):
     shop.stripe.complete(shop.start() | {"mode": "setup"}, "no_payment_required")
     shop.deliver()
-    assert_order("open", shipments=0)
+    assert_order("paying", shipments=0)
 
 
-def test_a_second_payment_for_an_order_is_reported(shop, tabs, caplog):
-    for session in tabs:
-        shop.stripe.complete(session)
+def test_a_second_payment_for_an_order_is_reported(shop, caplog):
+    session = shop.start()
+    from_elsewhere = shop.stripe.add("checkout.session", session)
+    shop.stripe.complete(session)
+    shop.stripe.complete(from_elsewhere)
     shop.deliver()
     assert_order("paid", shipments=1)
-    assert f"Refund {tabs[1]['id']}" in caplog.text
+    assert f"Refund {from_elsewhere['id']}" in caplog.text
     assert reconcile(shop.stripe, *BY_SESSION) == 3
 
 
@@ -151,7 +166,7 @@ def test_a_delayed_payment_is_fulfilled_once_when_it_succeeds(shop):
     session = shop.start()
     shop.stripe.complete(session, "unpaid")
     shop.deliver()
-    assert_order("processing", shipments=0)
+    assert_order("paying", shipments=0)
     for _ in range(2):
         shop.stripe.change(session, "async_payment_succeeded", payment_status="paid")
     shop.deliver()
@@ -219,7 +234,7 @@ def test_the_success_page_fulfils_nothing_unless_stripe_confirms_it(shop, faults
     session = shop.start()
     shop.stripe.faults["retrieve"] = [*faults]
     assert b"waiting" in shop.browser.get(session["success_url"]).content
-    assert_order("open", shipments=0)
+    assert_order("paying", shipments=0)
 
 
 def test_only_its_owner_sees_an_order(shop):
@@ -261,7 +276,7 @@ def test_other_sales_are_logged_and_like_thin_events_change_nothing(shop, caplog
     assert caplog.text.count("belongs to no order") == 4
     shop.deliver([{"id": "evt_thin", "object": "v2.core.event", "type": "v1.invoice.paid", "livemode": False}])
     assert not Credit.objects.exists()
-    assert_order("open", shipments=0)
+    assert_order("paying", shipments=0)
 
 
 @pytest.fixture

@@ -1,8 +1,8 @@
 """The flows of the Stripe guide: the example under gunicorn, through the real SDK, against a stand-in."""
 
 import json
-import runpy
 from datetime import timedelta
+from importlib.util import find_spec
 from unittest.mock import patch
 from uuid import uuid4
 
@@ -48,7 +48,10 @@ def api(django_db_setup, shared_stand_in, markers):
     # A request can wait for an early webhook that waits for another one, and one worker may get all of them.
     with patch.dict(load_operations()), served(environment | {"CONN_MAX_AGE": "60"}, threads=4) as server:
         with override_settings(**account):
-            runpy.run_module("example_project.marketplace.checkout")  # for the sweeper in this process
+            # For the sweeper in this process. Other tests import that module with another stand-in.
+            name = "example_project.marketplace.checkout"
+            code = find_spec(name).loader.get_code(name)
+            exec(code, {"__name__": name, "__package__": "example_project.marketplace"})
         yield server
 
 

@@ -17,14 +17,13 @@ from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
-from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined
 from example_project.demo.processor import Fault
-from example_project.payments import cards
-from example_project.payments.factories import AccountFactory
-from example_project.payments.models import CardPayment
-from example_project.payments.operations import authorise
-from tests.support.card_payments import assert_consistent, let_time_pass
+from example_project.payments import orders
+from example_project.payments.factories import OrderFactory
+from example_project.payments.models import Order
+from example_project.payments.operations import charge_order
+from tests.support.card_payments import let_time_pass
 from tests.support.recipes import run_recipe
 from tests.support.walkthrough import REPOSITORY
 
@@ -32,48 +31,44 @@ pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operati
 
 
 @shared_task
-def mail_result(payment):
-    mail.send_mail(CardPayment.objects.get(pk=payment).status, "", None, ["customer@example.com"])
+def mail_result(order):
+    mail.send_mail(Order.objects.get(pk=order).status, "", None, ["customer@example.com"])
 
 
 class Shop:
-    """The recipes, on the books of the example project."""
+    """The recipe, on the orders and the processor of the example project."""
 
     def __init__(self, card="good"):
-        self.account = AccountFactory.create(funds=0)
+        self.card = card
+        self.order = OrderFactory.create()
         self.operation = run_recipe(
             "runbook.md",
             "def pay(",
-            reserve=lambda account, amount, reference: str(cards.reserve(account, amount, reference=reference).pk),
-            charge_card=lambda payment, key: authorise(payment, card, 5, key),
-            book=lambda payment, charge: cards.record(payment, charge),  # noqa: PLW0108 - a test replaces it
-            cancel=lambda payment, charge: cards.cancel(payment, charge, CardPayment.Status.DECLINED),
+            orders=orders,
+            charge_card=lambda amount, token, key: charge_order(str(self.order.pk), amount, token, 5, key),
             mail_result=mail_result,
         ).pay
 
-    def pay(self):
+    def pay(self, key="first"):
         shop = self
 
         class Pay(IdempotencyMixin, APIView):
             idempotency_policy = IdempotencyPolicy(mode=IdempotencyMode.PHASED)
 
             def post(self, request):
-                answer = shop.operation(account=str(shop.account.pk), amount=500, reference="order-1")
+                answer = shop.operation(order=str(shop.order.pk), token=shop.card)
                 return Response(answer.data, status=answer.status)
 
-        request = APIRequestFactory().post("/", {}, format="json", headers={"Idempotency-Key": str(self.account.pk)})
-        force_authenticate(request, self.account.owner)
+        headers = {"Idempotency-Key": f"{self.order.pk}-{key}"}
+        request = APIRequestFactory().post("/", {}, format="json", headers=headers)
+        force_authenticate(request, self.order.owner)
         return Pay.as_view()(request).status_code
 
-    def read_statuses(self):
-        return [payment["status"] for payment in look_up(self.account.owner).data]
+    def read_status(self):
+        return Order.objects.get().status
 
-
-def look_up(user):
-    view = run_recipe("runbook.md", "def payments_of_order", Payment=CardPayment).payments_of_order
-    request = APIRequestFactory().get("/")
-    force_authenticate(request, user)
-    return view(request, "order-1")
+    def count_charges(self, control):
+        return control.charges_by_reference()[str(self.order.pk)]
 
 
 def sweep_later():
@@ -85,25 +80,21 @@ def fail(*args, **kwargs):
     raise ConnectionError
 
 
-@pytest.mark.parametrize(("card", "result", "status"), [("good", "authorised", 201), ("declined", "declined", 402)])
-def test_the_customer_who_left_after_a_503_gets_one_mail_and_can_look_the_result_up(control, card, result, status):
+@pytest.mark.parametrize(("card", "result", "status"), [("good", "paid", 201), ("declined", "open", 402)])
+def test_the_customer_who_left_after_a_503_gets_one_mail_and_sees_the_result(control, card, result, status):
     shop = Shop(card)
     control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
-    assert shop.pay() == 503
-    assert (shop.read_statuses(), mail.outbox) == (["reserved"], [])
+    assert [shop.pay(), shop.pay(key="reloaded")] == [503, 409]
+    assert (shop.read_status(), mail.outbox) == ("paying", [])
 
     sweep_later()
     assert [message.subject for message in mail.outbox] == [result]
     assert shop.pay() == status
     sweep_later()
-    assert len(mail.outbox) == 1
-
-    IdempotencyKey.objects.all().delete()
-    assert shop.read_statuses() == [result]
-    assert_consistent(control)
+    assert (len(mail.outbox), shop.read_status(), shop.count_charges(control)) == (1, result, int(result == "paid"))
 
 
-@pytest.mark.parametrize("broken", [(cards, "record"), (mail, "send_mail")], ids=["booking", "mail server"])
+@pytest.mark.parametrize("broken", [(orders, "book"), (mail, "send_mail")], ids=["booking", "mail server"])
 def test_a_failure_during_recovery_only_delays_the_mail(control, monkeypatch, broken):
     shop = Shop()
     control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
@@ -113,14 +104,7 @@ def test_a_failure_during_recovery_only_delays_the_mail(control, monkeypatch, br
         sweep_later()
     assert not mail.outbox
     sweep_later()
-    assert [message.subject for message in mail.outbox] == ["authorised"]
-    assert_consistent(control)
-
-
-def test_nobody_else_can_look_a_payment_up(control):
-    assert Shop().pay() == 201
-    assert look_up(AccountFactory.create().owner).data == []
-    assert look_up(None).status_code == 401
+    assert ([message.subject for message in mail.outbox], shop.count_charges(control)) == (["paid"], 1)
 
 
 def find_commands(start=""):
@@ -142,13 +126,13 @@ def test_the_steps_for_a_bad_deployment_finish_a_payment_in_review(control, monk
     control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
     assert shop.pay() == 503
     with monkeypatch.context() as faulty:
-        faulty.setattr(cards, "record", Mock(side_effect=Declined))
+        faulty.setattr(orders, "book", Mock(side_effect=Declined))
         with pytest.raises(CommandError, match="Needs review"):
             sweep_later()
 
     preview, resume = find_commands("resume --operation")
-    for command, status in ((preview, "reserved"), (resume, "authorised")):
+    for command, status in ((preview, "paying"), (resume, "paid")):
         call_command("idempotency", *command, stdout=StringIO())
         sweep_later()
-        assert shop.read_statuses() == [status]
-    assert_consistent(control)
+        assert shop.read_status() == status
+    assert shop.count_charges(control) == 1
