@@ -22,7 +22,7 @@ __all__ = ["imported_shop", "shop"]
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
 
-SEEDS = range(int(os.environ.get("VISITS", "10")))
+SEEDS = range(int(os.environ.get("VISITS", "15")))
 RECIPES_OF_0_6_0 = [shops.readme, shops.any_processor, shops.form, shops.stripe, shops.stripe_checkout]
 RECIPES = [*RECIPES_OF_0_6_0, shops.any_processor_with_void, shops.tutorial, shops.example_project]
 

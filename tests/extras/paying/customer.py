@@ -56,9 +56,9 @@ class Visit:
             self.click_twice: 1,
             self.pay_in_two_tabs: 1,
             self.kill_a_worker: 2,
-            self.confirm_in_a_tab: 3,
+            self.confirm_in_a_tab: 5,
             self.let_a_stranger_pay: 1,
-            self.break_the_bank: 4,
+            self.break_the_bank: 3,
             self.settle_debits: 1,
             self.deliver_some_events: 3,
             self.wait: 2,
@@ -143,7 +143,8 @@ class Visit:
         self.press_in_workers(lambda: self.shop.press(self.browser, self.order, *form), 1, armed)
 
     def confirm_in_a_tab(self):
-        self.bank.confirm(self.random.choice(self.tabs), self.random.choice(["good", "good", "declined", "slow"]))
+        tab = self.random.choice([self.tabs[-1], self.random.choice(self.tabs)])
+        self.bank.confirm(tab, self.random.choice(["good", "declined", "declined", "slow"]))
 
     def let_a_stranger_pay(self):
         if self.shop.has_orders:
@@ -153,7 +154,7 @@ class Visit:
     # The bank, and time
 
     def break_the_bank(self):
-        self.bank.plan([self.random.choice(self.bank.faults)] * self.random.choice([0, 1, 1, 4]))
+        self.bank.plan([self.random.choice(self.bank.faults)] * self.random.choice([0, 0, 1, 1, 4]))
 
     def settle_debits(self):
         self.bank.settle(succeeds=self.random.random() < 0.5)
