@@ -56,11 +56,12 @@ def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
     return {"id": pk, "status": payment.status}
 
 
-def record_refusal(pk: str, refusal: dict[str, Any]) -> dict[str, Any]:
+def record_refusal(pk: str, refusal: dict[str, Any] | None) -> dict[str, Any]:
     """Mark the payment as failed, and return it with Stripe's error code."""
-    body = record_payment(pk, refusal["payment_intent"], "failed")
+    refusal = refusal or {}  # In the admin, a person may decide that the call failed, and enter no details.
+    body = record_payment(pk, refusal.get("payment_intent"), "failed")
     reopen(Payment.objects.get(pk=pk))  # Nobody has got the client secret, so nobody can try this intent again.
-    body["code"] = refusal["code"]
+    body["code"] = refusal.get("code")
     return body
 
 

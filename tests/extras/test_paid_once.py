@@ -14,11 +14,11 @@ from tests.support.bank import Bank
 from tests.support.commits import delete_everything
 from tests.support.releases import RELEASES
 
-from .bookshop_fixtures import imported_shop, shop
+from .bookshop_fixtures import shop
 from .paying import shops
 from .paying.customer import PaidTwice, Visit
 
-__all__ = ["imported_shop", "shop"]
+__all__ = ["shop"]
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
 

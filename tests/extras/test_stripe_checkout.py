@@ -23,11 +23,11 @@ from django_idempotency.testing.operations import let_time_pass, recover_operati
 from example_project.bookshop.models import Credit, Order, Shipment
 from tests.integration.tasks.test_idempotent_task import worker
 
-from .bookshop_fixtures import imported_shop, shop
+from .bookshop_fixtures import shop
 from .stripe_export import reconcile
 from .stripe_stand_in import error
 
-__all__ = ["imported_shop", "shop", "worker"]
+__all__ = ["shop", "worker"]
 
 pytestmark = pytest.mark.full
 

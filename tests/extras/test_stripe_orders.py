@@ -5,13 +5,16 @@ from uuid import uuid4
 
 import pytest
 
+from django_idempotency.operations import Happened
+from django_idempotency.recovery import answer_call
 from django_idempotency.testing import recover_operations
 from example_project.marketplace.models import Order
+from tests.support.card_payments import record
 
-from .bookshop_fixtures import imported_shop, shop
+from .bookshop_fixtures import shop
 from .stripe_stand_in import error
 
-__all__ = ["imported_shop", "shop"]
+__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 
@@ -70,6 +73,14 @@ def test_no_card_is_charged_until_stripe_has_confirmed_the_cancellation(shop, pa
     shop.stripe.faults["cancel"] = [fault]
     assert [pay("card"), pay("card")] == [409, 201]
     assert read_state(shop) == ("paid", ["canceled", "succeeded"])
+
+
+@pytest.mark.parametrize("result", [None, {}], ids=str)
+def test_a_person_who_decides_that_the_call_failed_reopens_the_order_without_details(shop, pay, result):
+    shop.stripe.faults["payment_intent"] = ["lost request"]
+    assert pay("card") == 503
+    answer_call(record().steps[-1]["key"], Happened(result, declined=True))
+    assert read_state(shop) == ("open", [])
 
 
 def test_a_charge_that_is_given_up_reopens_the_order_of_the_stripe_guide(shop, pay):

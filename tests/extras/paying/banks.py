@@ -88,4 +88,4 @@ class Stripe:
         for intent in self.server.all("payment_intent"):
             if key_of(intent) == key:
                 return outcome_of(intent)
-        return Happened({"code": None, "payment_intent": None}, declined=True)
+        return Happened(None, declined=True)

@@ -194,7 +194,7 @@ def readme(project):
         return Response(answer.data, status=answer.status)
 
     project.serve(view)
-    cards = ("good", "good", "declined", "3ds")  # The README says to offer only cards.
+    cards = ("good", "good", "declined", "3ds")  # The README leaves debits to the guide.
     return Shop(banks.Stripe(project.stripe), cards=cards, status_for_strangers=409, has_orders=not project.release)
 
 
