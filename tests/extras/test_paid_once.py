@@ -55,7 +55,9 @@ def test_the_same_customers_pay_twice_with_the_recipes_of_0_6_0(project, recipe)
 
     def play():
         for seed in SEEDS:
-            Visit(shop, seed).play()
+            visit = Visit(shop, seed)
+            visit.play()
+            visit.confirm_in_every_tab()  # The other checks of the end need an order, which these recipes lack.
             delete_everything()
 
     with pytest.raises(PaidTwice):

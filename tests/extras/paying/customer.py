@@ -76,8 +76,7 @@ class Visit:
         if not self.count_charges():
             assert self.read_status() != "paid"
             self.bank.confirm(self.press(str(uuid4()), self.shop.make_token("good")), "good")
-        for response in self.tabs:
-            self.bank.confirm(response, "good")
+        self.confirm_in_every_tab()
         self.calm_down()
         self.count_charges()
         assert (self.bank.list_amounts(), self.read_status()) == ([self.shop.price], "paid")
@@ -145,6 +144,11 @@ class Visit:
     def confirm_in_a_tab(self):
         tab = self.random.choice([self.tabs[-1], self.random.choice(self.tabs)])
         self.bank.confirm(tab, self.random.choice(["good", "declined", "declined", "slow"]))
+
+    def confirm_in_every_tab(self):
+        for response in self.tabs:
+            self.bank.confirm(response, "good")
+        self.count_charges()
 
     def let_a_stranger_pay(self):
         if self.shop.has_orders:
