@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import django
 from django.conf import settings
 from django.contrib import admin
 from django.contrib.auth import get_user_model
@@ -19,6 +20,7 @@ from django.utils.http import urlencode
 from ..conf import current
 from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN, describe_gap, find_state, shorten_key
+from ..recovery.repeats import is_equal
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.errors import is_connection_failure, sqlstate
 from ..storage.schema import is_missing
@@ -53,12 +55,19 @@ class KeyPages(_ModelAdmin):
     def address_of(self, key: Any, page: str = "change") -> str:
         return self.address(key._state.db, page, key.pk)
 
-    def link_repeat(self, key: Any, other: Any) -> tuple[str, str, str, int | None]:
-        return self.address_of(other), shorten_key(other), describe_gap(key, other), other.response_status
+    def link_repeat(self, key: Any, other: Any) -> dict[str, Any]:
+        return {
+            "url": self.address_of(other),
+            "key": shorten_key(other),
+            "gap": describe_gap(key, other),
+            "status": other.response_status,
+            "is_equal": is_equal(key, other),
+        }
 
     def render(self, request: HttpRequest, template: str, context: dict[str, Any]) -> TemplateResponse:
         request.current_app = self.admin_site.name
         frame = {**self.admin_site.each_context(request), "opts": self.opts}
+        frame["has_breadcrumb_list"] = django.VERSION >= (6, 1)
         return TemplateResponse(request, f"admin/django_idempotency/idempotencykey/{template}", frame | context)
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from typing import Any, NamedTuple
 
 from django.contrib.auth import get_permission_codename, get_user_model
 from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.http import urlencode
 from django.utils.translation import gettext as _
 
 from ..conf import current
@@ -31,6 +33,8 @@ MOST_RESULTS = 50
 PATIENCE = 5.0
 """The seconds for which one search may read sealed records, in all databases together."""
 
+_LATEST_TIME = 1e11  # Python can show any earlier one.
+
 
 class _Result(NamedTuple):
     answer: str
@@ -40,6 +44,9 @@ class _Result(NamedTuple):
     decisions: Sequence[tuple[str, str]] = ()
     """What people have decided about a record that is gone."""
 
+    reached: float = inf
+    """How far back a search got that can go on, in seconds since the epoch."""
+
 
 @dataclass
 class _Findings:
@@ -48,7 +55,8 @@ class _Findings:
     records: list[Any] = field(default_factory=list)
     endpoints_tried: set[str] = field(default_factory=set)
     unread_databases: list[str] = field(default_factory=list)
-    is_cut_short: bool = False
+    reached: list[float] = field(default_factory=list)
+    """``Search.reached`` of each database in which the time ran out."""
 
 
 class FindingPages(KeyPages):
@@ -58,18 +66,20 @@ class FindingPages(KeyPages):
             raise PermissionDenied
         customer = _read_parameter(request, "customer")
         key = _read_parameter(request, "key")
-        answer, found, decisions = _search(request, customer, key, sees_users=_may_view_users(request))
+        answer, found, decisions, reached = _search(request, customer, key, sees_users=_may_view_users(request))
         if found and not answer:
             return HttpResponseRedirect(self.address_of(found[0]))
         if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
             answer = f"{answer} {display.DERIVED_KEY}"
         repeats = match_repeats(found)
+        further = {"customer": customer, "key": key, "before": str(reached)}
         context = {
             "title": _("Find a request"),
             "customer": customer,
             "key": key,
             "answer": answer,
             "events": decisions,
+            "further": urlencode(further) if reached < inf else "",
             "found": [self._describe_found(record, repeats.get(record.pk, [])) for record in found],
         }
         return self.render(request, "find.html", context)
@@ -81,7 +91,7 @@ class FindingPages(KeyPages):
             "caller": display.describe_caller(key),
             "state": mark_state(key),
             "status": key.response_status,
-            "age": display.format_duration(key.age),
+            "received": display.format_exact_time(key.claimed_at),
             "key": display.shorten_key(key),
             "repeats": [self.link_repeat(key, other) for other in repeats],
         }
@@ -89,6 +99,15 @@ class FindingPages(KeyPages):
 
 def _read_parameter(request: HttpRequest, name: str) -> str:
     return request.GET.get(name, "").replace("\0", "").strip()  # PostgreSQL takes no NUL.
+
+
+def _read_before(request: HttpRequest) -> float:
+    """Return from where the search goes on. Anything but a time begins a new search."""
+    try:
+        before = float(request.GET.get("before", ""))
+    except ValueError:
+        return inf
+    return before if 0 < before < _LATEST_TIME else inf
 
 
 def _may_view_users(request: Any) -> bool:
@@ -123,9 +142,9 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
                 "The record of this request is gone. Read its history, and look at the payments before they pay again."
             )
             return _Result(gone, decisions=decisions)
-    doubt = _explain_doubt(findings.unread_databases, is_cut_short=findings.is_cut_short)
+    doubt = _explain_doubt(findings, _read_before(request))
     if doubt:
-        return _Result(doubt, records[:MOST_RESULTS])
+        return _Result(doubt, records[:MOST_RESULTS], reached=max(findings.reached, default=inf))
     if records:
         return _Result(_introduce(len(records), has_key=bool(keys)), records[:MOST_RESULTS])
     return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
@@ -136,7 +155,10 @@ def _search_databases(
 ) -> _Findings:
     deadline = time.monotonic() + PATIENCE
     findings = _Findings()
-    for alias in databases_of(request):
+    aliases = databases_of(request)
+    for done, alias in enumerate(aliases):
+        # Each database gets its share, or going on would never reach the last one.
+        share = (deadline - time.monotonic()) / (len(aliases) - done)
         try:
             with closed_again(connections[alias]), time_limit(alias):
                 if keys and spellings and not findings.endpoints_tried:
@@ -147,11 +169,13 @@ def _search_databases(
                     keys,
                     callers=spellings + principals,
                     endpoints=findings.endpoints_tried,
-                    deadline=deadline,
+                    deadline=time.monotonic() + share,
                     most=MOST_RESULTS + 1,
+                    before=_read_before(request),
                 )
                 findings.records += search.find()
-                findings.is_cut_short |= search.is_cut_short
+                if search.is_cut_short:
+                    findings.reached.append(search.reached)
         except DatabaseFailure as error:
             if not is_unreadable(error):
                 raise
@@ -160,15 +184,26 @@ def _search_databases(
     return findings
 
 
-def _explain_doubt(unread: list[str], *, is_cut_short: bool) -> str:
+def _explain_doubt(findings: _Findings, before: float) -> str:
     """Return why records may be missing from the result, or nothing if all were read."""
-    if unread:
-        return _("Nobody knows at the moment: %s cannot be read. Try again later.") % ", ".join(unread)
-    if is_cut_short:
-        return _(
-            "The search ran out of time, so requests may be missing. Give both customer and key, or the reference."
+    if findings.unread_databases:
+        unread = ", ".join(findings.unread_databases)
+        return _("Nobody knows at the moment: %s cannot be read. Try again later.") % unread
+    sentences = []
+    if before < inf:
+        sentences.append(_("This search went on from %s.") % display.format_exact_time(before))
+    if inf in findings.reached:
+        sentences.append(
+            _("The search ran out of time, so requests may be missing. Give both customer and key, or the reference.")
         )
-    return ""
+    elif findings.reached:
+        reached = display.format_exact_time(max(findings.reached))
+        sentences.append(_("The search ran out of time. It has read the records that were stored since %s.") % reached)
+    elif sentences and len(findings.records) > MOST_RESULTS:
+        sentences.append(_introduce(len(findings.records), has_key=False))
+    elif sentences:
+        sentences.append(_("It has read all earlier records."))
+    return " ".join(sentences)
 
 
 def _introduce(number: int, *, has_key: bool) -> str:

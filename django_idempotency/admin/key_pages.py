@@ -23,7 +23,7 @@ from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
 from ..recovery import display
 from ..recovery.finding import find_by_ids
-from ..recovery.repeats import find_repeats, may_have_run
+from ..recovery.repeats import find_repeats, may_be_double
 from ..storage.contents import read_response
 from .base import database_of
 from .contents import response_of
@@ -58,15 +58,14 @@ class SingleKeyPages(DecisionPages):
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
-        repeats, is_cut_short = find_repeats(key, deadline=time.monotonic() + PATIENCE)
-        may_be_double = may_have_run(key) and any(map(may_have_run, repeats))
+        repeats = find_repeats(key, deadline=time.monotonic() + PATIENCE, only_close=True)
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
             "verdict": summarize(key, repeats),
-            "repeats": [self.link_repeat(key, other) for other in repeats],
-            "repeats_advice": display.NEW_KEY if may_be_double else "",
-            "repeats_cut_short": is_cut_short,
+            "repeats": [self.link_repeat(key, other) for other in repeats.records],
+            "repeats_advice": display.NEW_KEY if may_be_double(key, repeats.records) else "",
+            "searched": "" if repeats.radius is None else display.describe_radius(key, repeats.radius),
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "told": describe_told(key),
             "events": tell_story(key),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timezone as timezones
 from http.client import responses
@@ -17,7 +17,7 @@ from ..core.headers import RAISED
 from ..core.progress import StepKind, has_answered, was_never_executed
 from ..core.states import RecordedResponse
 from ..recovery.display import describe_given_up, find_state, format_time
-from ..recovery.repeats import may_have_run
+from ..recovery.repeats import Repeats, is_equal, may_have_run
 from .base import sees_all_databases
 from .contents import response_of
 
@@ -90,6 +90,13 @@ _REPEATED = Summary(
     gettext_lazy("Sent again under another key"),
     gettext_lazy("We received it more than once, and are checking what you have paid. Please don't pay again."),
 )
+_NOT_ALONE = Summary(
+    "open",
+    gettext_lazy("Another request is close in time"),
+    gettext_lazy("We received another request at about that time, and are checking it. Please don't pay again."),
+    gettext_lazy("They may have meant both. A retry with a new card token looks the same. Compare the payments."),
+)
+_UNCHECKED = Summary("open", gettext_lazy("Answered, and other requests are not checked"), _WAIT)
 _IN_FLIGHT = {
     "in flight": Summary(
         "open", gettext_lazy("Running now"), gettext_lazy("It is running right now. Please wait a minute.")
@@ -110,12 +117,17 @@ _IN_FLIGHT = {
 }
 
 
-def summarize(key: Any, repeats: Sequence[Any] = ()) -> Summary:
-    """:param repeats: the records of the same request under other keys."""
+def summarize(key: Any, repeats: Repeats) -> Summary:
     summary = _summarize_alone(key)
-    if summary.tone == "good" and any(map(may_have_run, repeats)):
-        return _REPEATED  # "Done once" and "Declined" are true of this key, but not of the payment.
-    return summary
+    if summary.tone != "good":
+        return summary
+    # "Done once" and "Declined" are true of this key, but perhaps not of the payment.
+    successes = [other for other in repeats.records if may_have_run(other)]
+    if any(is_equal(key, other) for other in successes):
+        return _REPEATED
+    if successes:
+        return _NOT_ALONE
+    return _UNCHECKED if repeats.is_cut_short else summary
 
 
 def _summarize_alone(key: Any) -> Summary:

@@ -1,7 +1,8 @@
 """Show the records of a key, of a customer, or of an id from the log or the admin.
 
-It also names the other keys of the same request. For that it reads all sealed records, which have no index but their
-id. It ends with status 3 if there is no such record, and with 1 if the time ran out before it had found the records.
+It also names the caller's other keys with the same request, or with a success close in time. No index helps with that,
+so it reads outwards from the record, and says how far it got. It ends with status 3 if there is no such record,
+and with 1 if the time ran out before it had found the records.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
+from math import inf
 from typing import Any
 
 from django.apps import apps
@@ -26,7 +28,7 @@ from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
 from ..monitoring.accounting import looks_derived
 from ..recovery import display, finding
-from ..recovery.repeats import find_repeats, match_repeats, may_have_run
+from ..recovery.repeats import Repeats, find_repeats, is_equal, match_repeats, may_be_double
 from ..storage.ages import claims_by_id
 from ..storage.causes import cause_of_claim
 from ..storage.contents import read_response
@@ -87,6 +89,8 @@ def run(output: Output, options: Options) -> None:
         _add_repeats(report.records, search, options["time_limit"])
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
+        if search.reached < inf:
+            report.error = f"{report.error}; it has read those stored since {display.format_exact_time(search.reached)}"
         if options["body"]:
             found = IdempotencyKey.objects.using(alias).filter(pk__in=[record.pk for record in report.records])
             rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
@@ -116,12 +120,14 @@ def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) 
     if search.keys:
         deadline = time.monotonic() + time_limit / 10  # Whoever looks up one key does not expect to wait.
         for record in records:
-            record.repeats, record.repeats_cut_short = find_repeats(record, deadline)
+            record.repeats = find_repeats(record, deadline)
         return
-    repeats = match_repeats(records)  # The search has read all records of these scopes already.
+    repeats = match_repeats(records)  # The search has read the records of these scopes already.
     for record in records:
-        record.repeats = repeats.get(record.pk, [])
-        record.repeats_cut_short = search.is_cut_short
+        record.repeats = Repeats()
+        if record.pk in repeats:
+            radius = max(record.claimed_at.timestamp() - search.reached, 0.0) if search.is_cut_short else inf
+            record.repeats = Repeats(repeats[record.pk], radius)
 
 
 def _find_callers(customer: str) -> list[str]:
@@ -155,8 +161,11 @@ def _facts(record: Any) -> dict[str, Any]:
         "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
         "response_status": record.response_status,
         "response_size": record.response_size,
-        "same_request": [str(other.pk) for other in record.repeats],
-        "same_request_cut_short": record.repeats_cut_short,
+        "received": record.claimed_at.isoformat(),
+        "same_request": [str(other.pk) for other in record.repeats.records if is_equal(record, other)],
+        "same_request_cut_short": record.repeats.radius not in (None, inf),
+        "close_in_time": [str(other.pk) for other in record.repeats.records if not is_equal(record, other)],
+        "close_in_time_cut_short": record.repeats.is_cut_short,
     }
 
 
@@ -195,13 +204,15 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
     for name in ("scope", "key", "mode", "attempts"):
         yield name, getattr(record, name)
     yield "age", display.format_duration(record.age)
-    for other in record.repeats:
+    yield "received", display.format_exact_time(record.claimed_at)
+    for other in record.repeats.records:
+        name = "same request" if is_equal(record, other) else "other nearby"
         answer = other.response_status or "no response yet"
-        yield "same request", f"under the key {other.key}, {display.describe_gap(record, other)}: {answer}"
-    if may_have_run(record) and any(map(may_have_run, record.repeats)):
+        yield name, f"under the key {other.key}, {display.describe_gap(record, other)}: {answer}"
+    if may_be_double(record, record.repeats.records):
         yield "note", display.NEW_KEY
-    if record.repeats_cut_short:
-        yield "note", "The search for the same request under other keys ran out of time. Raise --time-limit."
+    if record.repeats.radius not in (None, inf):
+        yield "note", f"{display.describe_radius(record, record.repeats.radius)} Or raise --time-limit."
     if record.operation is not None:
         yield "operation", record.operation
     for why in record.given_up:

@@ -1,7 +1,8 @@
 """Find records by a key, a customer or both, without the scope that their ids are made of.
 
 One query finds the claims in flight with a key. No index holds the keys of sealed records. If the customer is known,
-the ids that the key can have are tried for each endpoint. Otherwise the records are searched chunk by chunk.
+the ids that the key can have are tried for each endpoint. Otherwise the records are searched chunk by chunk,
+the newest first.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import product
+from math import inf
 from typing import Any
 from uuid import UUID
 
@@ -51,7 +53,7 @@ class Search:
     :param endpoints: where the callers may have sent the key. A record there saves reading all the others.
     :param deadline: when to give up, by ``time.monotonic()``.
     :param most: how many of the latest records are wanted.
-    :param like: a record whose fingerprint they must have.
+    :param before: the ``reached`` of an earlier search, from which this one goes on.
     """
 
     alias: str
@@ -61,9 +63,11 @@ class Search:
     endpoints: Iterable[str] = ()
     deadline: float | None = None
     most: int | None = None
-    like: Any = None
+    before: float = inf
     is_cut_short: bool = False
     """Whether the time ran out, so that a record may exist although it was not found."""
+    reached: float = inf
+    """If the time ran out, how far back the records were read, in seconds since the epoch."""
 
     def find_at_once(self) -> list[Any]:
         """Return the record with this id. Without one, return the claims in flight, and those with an expected id."""
@@ -86,11 +90,14 @@ class Search:
         found = self.find_at_once()
         if self._is_complete(found):
             return found
-        near = self.like.expires_at if self.like else None
-        for chunk in track(chunks.split(connections[self.alias], near)):
-            sealed = self._read_in_time(self._with_key(chunk))
+        unread = [chunk for chunk in chunks.split_by_time(connections[self.alias]) if chunk.until <= self.before]
+        for chunk in track(unread):
+            if len(found) == self.most and found[0].claimed_at.timestamp() > chunk.until:
+                break  # The others are older.
+            sealed = read_in_time(self._select(self._with_key(chunk.records)), self.deadline)
             if sealed is None:
                 self.is_cut_short = True
+                self.reached = chunk.until
                 break
             found = self._latest([*found, *sealed])
         return found
@@ -136,36 +143,39 @@ class Search:
     def _with_key(self, records: QuerySet[IdempotencyKey]) -> QuerySet[IdempotencyKey]:
         return records.filter(key__in=self.keys) if self.keys else records
 
-    def _read_in_time(self, chunk: QuerySet[IdempotencyKey]) -> list[Any] | None:
-        if self.deadline is None:
-            return self._read(chunk)
-        left = self.deadline - time.monotonic()
-        if left <= 0:
-            return None
-        try:
-            # Long enough for the statements that end the block, and short enough for PostgreSQL's integer.
-            with time_limit(self.alias, "statement_timeout", min(max(left, 0.5), 3600)):
-                return self._read(chunk)
-        except DatabaseFailure as error:
-            if sqlstate(error) != _CANCELLED:
-                raise
-            return None
-
     def _read(self, records: QuerySet[IdempotencyKey]) -> list[Any]:
+        return list(self._select(records))
+
+    def _select(self, records: QuerySet[IdempotencyKey]) -> Any:
         owned = Q()
         for caller in self.callers:
             owned |= of_scope(f"{caller}/*")
         if self.scope is not None:
             owned &= Q(scope=self.scope)
-        if self.like:
-            owned &= Q(fingerprint=bytes(self.like.fingerprint))
-        return list(_with_details(records.filter(owned)).order_by("-claimed_at")[: self.most])
+        return _with_details(records.filter(owned)).order_by("-claimed_at")[: self.most]
 
     def _latest(self, records: list[Any]) -> list[Any]:
         # A claim that is sealed during the search is read twice.
         distinct = {(record.pk, record.claimed_at): record for record in records}
         ordered = sorted(distinct.values(), key=lambda record: (record.claimed_at, record.pk))
         return ordered[-self.most :] if self.most else ordered
+
+
+def read_in_time(records: QuerySet[IdempotencyKey], deadline: float | None) -> list[Any] | None:
+    """Return None if the time runs out. The deadline is by ``time.monotonic()``."""
+    if deadline is None:
+        return list(records)
+    left = deadline - time.monotonic()
+    if left <= 0:
+        return None
+    try:
+        # Long enough for the statements that end the block, and short enough for PostgreSQL's integer.
+        with time_limit(records.db, "statement_timeout", min(max(left, 0.5), 3600)):
+            return list(records)
+    except DatabaseFailure as error:
+        if sqlstate(error) != _CANCELLED:
+            raise
+        return None
 
 
 def _list_derived_keys(scope: str, key: str, steps: Any) -> list[str]:

@@ -1,51 +1,146 @@
-"""Find the same request under other keys: a client that makes a new key for its retry pays twice."""
+"""Find what else a caller has sent to an endpoint: a client that makes a new key for its retry pays twice.
+
+That retry may be an equal request. With a new card token it is another one, and only its time gives it away.
+"""
 
 from __future__ import annotations
 
-import time
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import timedelta
+from math import inf
 from typing import Any
 from urllib.parse import unquote
 from uuid import UUID
 
+from django.db import connections
+from django.db.models import Case, F, Q, QuerySet, Value, When
+from django.db.models.functions import Greatest
+
 from ..core.fingerprint import SCHEME
 from ..core.scope import WITHOUT_KEY, endpoint_of
 from ..discovery.endpoints import find_webhook_endpoints
-from .finding import Search
+from ..models import IdempotencyKey
+from ..retention import chunks
+from ..storage.ages import claims_in_flight, span, with_ages
+from .finding import read_in_time
+
+CLOSE = timedelta(minutes=30)
+"""Long enough for a customer who waits for a page, gives up, and fetches another card."""
 
 _MOST = 10  # A device may send the same request all day.
+_LEAST_CHUNKS = 2  # So a small table is read whole.
 
 
-def find_repeats(record: Any, deadline: float) -> tuple[list[Any], bool]:
-    """Return the records of the same request under other keys, and whether the time ran out."""
+@dataclass
+class Repeats:
+    """The other records of a caller at an endpoint that are equal to one record, or close to it in time."""
+
+    records: list[Any] = field(default_factory=list)
+    radius: float | None = None
+    """How many seconds before and after the record were searched. None if it is of a kind that has no repeats."""
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a record that is close in time may be missing."""
+        return self.radius is not None and self.radius < CLOSE.total_seconds()
+
+
+def find_repeats(record: Any, deadline: float, *, only_close: bool = False) -> Repeats:
+    """Read outwards from the record until the deadline.
+
+    :param only_close: in a large table, stop when what is close in time has been read.
+    """
     if not _is_comparable(record, find_webhook_endpoints()):
-        return [], False
-    if time.monotonic() >= deadline:
-        return [], True
-    search = Search(record._state.db, scope=record.scope, like=record, deadline=deadline, most=_MOST + 1)  # noqa: SLF001 - documented
-    others = [each for each in search.find() if each.pk != record.pk]
-    return others, search.is_cut_short
+        return Repeats()
+    connection = connections[record._state.db]  # noqa: SLF001 - documented
+    # The claims first: one that is sealed meanwhile is then found among the others.
+    found = read_in_time(_select(record, claims_in_flight(connection.alias)), deadline)
+    if found is None:
+        return Repeats(radius=0.0)
+    received = record.claimed_at.timestamp()
+    place = chunks.find_place(connection, record)
+
+    def measure(chunk: chunks.TimedChunk) -> float:
+        return min(chunk.distance_to(received), chunk.distance_to(place))
+
+    unread = sorted(chunks.split_by_time(connection), key=measure)
+    full_chunks = 0
+    while unread:
+        if only_close and full_chunks >= _LEAST_CHUNKS and measure(unread[0]) >= CLOSE.total_seconds():
+            break
+        sealed = read_in_time(_select(record, unread[0].records), deadline)
+        if sealed is None:
+            break
+        found += sealed
+        full_chunks += unread.pop(0).is_full
+    radius = min((chunk.distance_to(received) for chunk in unread), default=inf)
+    return Repeats(_choose(record, found), radius)
 
 
 def match_repeats(records: Iterable[Any]) -> dict[UUID, list[Any]]:
-    """Return for the id of each record the others among these that have the same request."""
+    """Return for the id of each record its repeats among these."""
     webhooks = find_webhook_endpoints()
-    by_request = defaultdict(list)
+    by_scope = defaultdict(list)
     for record in sorted(records, key=lambda each: each.claimed_at):
         if _is_comparable(record, webhooks):
-            by_request[record._state.db, record.scope, bytes(record.fingerprint)].append(record)  # noqa: SLF001 - documented
+            by_scope[record._state.db, record.scope].append(record)  # noqa: SLF001 - documented
     repeats = {}
-    for equal in by_request.values():
-        latest = equal[-_MOST - 1 :]
-        for record in equal:
-            repeats[record.pk] = [each for each in latest if each.pk != record.pk]
+    for group in by_scope.values():
+        by_fingerprint = defaultdict(list)
+        for record in group:
+            by_fingerprint[bytes(record.fingerprint)].append(record)
+        successes = [record for record in group if may_have_run(record)]
+        for record in group:  # A partner can have very many records, so not each is compared with each.
+            equal = _list_around(record, by_fingerprint[bytes(record.fingerprint)])
+            repeats[record.pk] = _choose(record, equal + _list_around(record, successes))
     return repeats
+
+
+def _list_around(record: Any, by_time: list[Any]) -> list[Any]:
+    middle = bisect_left(by_time, record.claimed_at, key=lambda each: each.claimed_at)
+    return by_time[max(middle - _MOST, 0) : middle + _MOST + 1]
+
+
+def is_equal(record: Any, other: Any) -> bool:
+    return bytes(record.fingerprint) == bytes(other.fingerprint)
 
 
 def may_have_run(record: Any) -> bool:
     """After a refusal, a client is right to make a new key, and nothing needs a refund."""
     return record.response_status is None or not 400 <= record.response_status < 500
+
+
+def may_be_double(record: Any, repeats: Iterable[Any]) -> bool:
+    """Return whether the same request may have run under two keys."""
+    return may_have_run(record) and any(is_equal(record, other) and may_have_run(other) for other in repeats)
+
+
+def _choose(record: Any, others: Iterable[Any]) -> list[Any]:
+    """Return the equal records and the close successes, in the order of time. Of too many, keep the nearest."""
+    chosen = {}
+    for other in others:
+        is_close = abs(other.claimed_at - record.claimed_at) <= CLOSE
+        if other.pk != record.pk and (is_equal(record, other) or (is_close and may_have_run(other))):
+            chosen[other.pk] = other
+
+    def rank(other: Any) -> tuple[bool, timedelta]:
+        return not is_equal(record, other), abs(other.claimed_at - record.claimed_at)
+
+    nearest = sorted(chosen.values(), key=rank)[:_MOST]
+    return sorted(nearest, key=lambda other: other.claimed_at)
+
+
+def _select(record: Any, records: QuerySet[IdempotencyKey]) -> Any:
+    """Return those that ``_choose`` would keep, because a partner can have very many in one chunk."""
+    equal = Q(fingerprint=bytes(record.fingerprint))
+    is_refused = Q(response_status__range=(400, 499))
+    others = records.filter(equal | ~is_refused, scope=record.scope).exclude(pk=record.pk)
+    received = Value(record.claimed_at)
+    gap = Greatest(span(F("claimed_at"), received), span(received, F("claimed_at")))
+    return with_ages(others).order_by(Case(When(equal, then=0), default=1), gap)[:_MOST]
 
 
 def _is_comparable(record: Any, webhooks: set[str]) -> bool:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from datetime import datetime
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import BooleanField, Q, QuerySet
+from django.db.models import BooleanField, Max, Q, QuerySet
 from django.db.models.expressions import RawSQL
 
 from ..core.states import State
@@ -36,16 +38,37 @@ SELECT
 FROM idempotency_partitions_v1('idempotency_key_sealed') WHERE lower_bound IS NOT NULL AND NOT pending ORDER BY 1 DESC
 """
 
+_FIRST_OF_ITS_BLOCK = """
+WITH own AS (SELECT tableoid, (ctid::text::point)[0] AS block FROM idempotency_key_sealed WHERE id = %s LIMIT 1)
+SELECT extract(epoch FROM sealed_at) FROM idempotency_key_sealed
+WHERE ctid = (SELECT ('(' || block || ',1)')::tid FROM own) AND tableoid = (SELECT tableoid FROM own)
+"""
 
-def split(connection: BaseDatabaseWrapper, near: datetime | None = None) -> list[Keys]:
+
+@dataclass(frozen=True)
+class TimedChunk:
+    """Records that are stored together, and the time in which they were sealed, in seconds since the epoch.
+
+    That time is taken from the first record and the first of the next chunk. PostgreSQL adds records at the end of a
+    partition, but after a vacuum it also fills gaps. So a chunk can have some records that are newer.
+    """
+
+    records: Keys
+    since: float = -inf
+    until: float = inf
+    is_full: bool = False
+
+    def distance_to(self, moment: float) -> float:
+        return max(self.since - moment, moment - self.until, 0.0)
+
+
+def split(connection: BaseDatabaseWrapper) -> list[Keys]:
     """Split all sealed records into chunks.
 
     A record that is sealed afterwards may be in none of them.
-
-    :param near: begin with the partitions around this expiry, instead of the latest.
     """
     if store_for(connection.alias).partitioned:
-        return [chunk for partition, size in _partitions(connection, near) for chunk in _split(partition, size)]
+        return [chunk for partition, size in _partitions(connection) for chunk in _split(partition, size)]
     sealed, chunks, rest = _sealed(connection), [], Q()
     # By the only index, so that no statement reads the rows of other chunks.
     ids = IdempotencyKey.objects.using(connection.alias).order_by("id").values_list("id", flat=True)
@@ -53,6 +76,41 @@ def split(connection: BaseDatabaseWrapper, near: datetime | None = None) -> list
         chunks.append(sealed.filter(rest, id__lte=last))
         rest = Q(id__gt=last)
     return [*chunks, sealed.filter(rest)]
+
+
+def split_by_time(connection: BaseDatabaseWrapper) -> list[TimedChunk]:
+    """Like ``split``, with the newest chunk first. Without partitions, any chunk can have records of any time."""
+    if not store_for(connection.alias).partitioned:
+        return [TimedChunk(chunk) for chunk in split(connection)]
+    timed: list[TimedChunk] = []
+    for partition, size in _partitions(connection):
+        if size:
+            timed += _add_times(partition, size)
+    return sorted(timed, key=lambda chunk: chunk.until, reverse=True)
+
+
+def _add_times(partition: Keys, size: int) -> Iterator[TimedChunk]:
+    starts = range(0, size, _BLOCKS)
+    sealed_at = dict(_probe(partition, starts).values_list("block", "sealed_at"))
+    at_end = partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))).aggregate(newest=Max("sealed_at"))
+    bounds = [*map(sealed_at.get, starts), at_end["newest"]]
+    for start, chunk, (first, following) in zip(starts, _split(partition, size), pairwise(bounds), strict=True):
+        is_full = start + _BLOCKS <= size
+        if first is None or following is None:  # Those records were deleted or moved.
+            yield TimedChunk(chunk, is_full=is_full)
+        else:
+            since, until = sorted([first.timestamp(), following.timestamp()])
+            yield TimedChunk(chunk, since, until, is_full)
+
+
+def find_place(connection: BaseDatabaseWrapper, record: IdempotencyKey) -> float:
+    """Return the time of the records beside which this one is stored. It is earlier than its own if it fills a gap."""
+    if record.sealed_at is not None and store_for(connection.alias).partitioned:
+        with connection.cursor() as cursor:
+            cursor.execute(_FIRST_OF_ITS_BLOCK, [record.pk])
+            if row := cursor.fetchone():
+                return float(row[0])
+    return (record.sealed_at or record.claimed_at).timestamp()
 
 
 def latest(connection: BaseDatabaseWrapper) -> list[Keys]:
@@ -80,26 +138,29 @@ def _find_newest_block(partition: Keys, size: int) -> int:
     """
     spread = range(0, size, max(size // _PROBES, 1))
     at_end = range(size - _LATEST_BLOCKS, size)
-    places = [f"({block},1)" for block in {*spread, *at_end}]
-    probed = partition.filter(RawSQL("ctid = ANY(%s::tid[])", [places], BooleanField()))
-    numbered = probed.annotate(block=RawSQL("(ctid::text::point)[0]::bigint", ()))
-    newest = numbered.order_by("-sealed_at", "-block").values_list("block", flat=True).first()
+    probed = _probe(partition, {*spread, *at_end})
+    newest = probed.order_by("-sealed_at", "-block").values_list("block", flat=True).first()
     if newest is None:
         return size - 1
     return int(newest)
+
+
+def _probe(partition: Keys, blocks: Iterable[int]) -> Any:
+    """Return the first record of each of these blocks, with its ``block``."""
+    places = [f"({block},1)" for block in blocks]
+    probed = partition.filter(RawSQL("ctid = ANY(%s::tid[])", [places], BooleanField()))
+    return probed.annotate(block=RawSQL("(ctid::text::point)[0]::bigint", ()))
 
 
 def _sealed(connection: BaseDatabaseWrapper) -> Keys:
     return IdempotencyKey.objects.using(connection.alias).filter(state=State.SEALED.value)
 
 
-def _partitions(connection: BaseDatabaseWrapper, near: datetime | None = None) -> Iterator[tuple[Keys, int]]:
+def _partitions(connection: BaseDatabaseWrapper) -> Iterator[tuple[Keys, int]]:
     """Yield the records of each partition, by bounds with which the planner reads no other one, and its blocks."""
     with connection.cursor() as cursor:
         cursor.execute(_PARTITIONS)
         rows = cursor.fetchall()
-    if near is not None:
-        rows.sort(key=lambda row: abs(float(row[0] + row[1]) / 2 - near.timestamp()))
     for lower, upper, size in rows:
         yield _sealed(connection).filter(expires_at__gte=utc(lower), expires_at__lt=utc(upper)), size
 

@@ -22,8 +22,11 @@ def of_scope(scope: str) -> Q:
         separators.append("/")
     condition = Q(scope=scope)
     # A principal may be given as it is, or as it is written in a scope.
-    for spelling in (principal, escape_principal(principal)):
+    for spelling in {principal, escape_principal(principal)}:
+        exactly = Q()
         for separator in separators:
             start = spelling + separator
-            condition |= Q(Exact(Left("scope", len(start)), start))  # ``startswith`` ignores the case on SQLite.
+            exactly |= Q(Exact(Left("scope", len(start)), start))
+        # ``startswith`` rejects most rows at a fraction of the cost, but ignores the case on SQLite.
+        condition |= Q(scope__startswith=spelling) & exactly
     return condition

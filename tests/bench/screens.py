@@ -77,11 +77,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.screens", description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--sealed", type=int, default=10_000_000, help="sealed records")
     parser.add_argument("--rounds", type=int, default=20, help="requests to each page")
-    run(parser, _report, durable=False, settings="example_project.settings", within=_database)
+    run(parser, _report, durable=False, settings="example_project.settings", within=example_database)
 
 
 @contextmanager
-def _database() -> Iterator[None]:
+def example_database() -> Iterator[None]:
     """Made for this, gone when it ends. Not the environment of tests, which keeps a copy of all that is rendered."""
     from django.test.utils import setup_databases, teardown_databases
 

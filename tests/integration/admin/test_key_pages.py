@@ -299,6 +299,7 @@ def test_no_page_reads_more_than_it_may_show(viewer):
     with CaptureQueriesContext(connection) as queries:
         assert "key-1" in viewer.get(detail(IdempotencyKey(pk="c4ca4238-a0b9-2382-0dcc-509a6f75849b"))).content.decode()
     for query in queries:
-        is_search_for_repeats = '"fingerprint" = ' in query["sql"]  # It has a time limit.
+        # It reads a limited number of blocks. test_busy_table.py counts them.
+        is_search_for_repeats = '"fingerprint" = ' in query["sql"] or "ctid" in query["sql"]
         if '"idempotency_key"' in query["sql"] and not is_search_for_repeats:
             assert rows_read(query["sql"]) <= 10, "a page is one record"

@@ -8,16 +8,14 @@ from datetime import timedelta
 import pytest
 from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
-from django.db import connection
 from django.utils import timezone
 
 from django_idempotency.admin import key_pages
 from django_idempotency.core.derivation import derive_key
 from django_idempotency.core.fingerprint import SCHEME_OF_TOMBSTONES
 from django_idempotency.discovery.endpoints import find_webhook_endpoints
-from django_idempotency.retention import chunks
 from django_idempotency.storage.base import NEVER
-from tests.support.records import held, seal_many
+from tests.support.records import held
 
 from .test_search import LIST, VIEW, alice, answered, find, page_of, support, text  # noqa: F401 - fixtures
 
@@ -45,13 +43,52 @@ def test_each_key_of_the_same_request_leads_to_the_other(support, alice):
         assert "Done once" not in text(page)
 
 
-def test_another_request_customer_or_endpoint_is_no_repeat(support, alice):
+def test_two_payments_with_different_card_tokens_lead_to_each_other_with_the_time_between_them(support, alice, capsys):
+    now = timezone.now()
+    first = answered(alice, key="first", claimed_at=now - timedelta(seconds=5))
+    second = answered(alice, key="second", claimed_at=now)
+    for key, other, gap in ((first, second, "5 s later"), (second, first, "5 s earlier")):
+        page = support.get(page_of(key))
+        assert page_of(other) in page.content.decode()
+        assert gap in text(page)
+        assert page.context["verdict"].tone == "open"
+        assert "refund" not in text(page), "they may have meant both"
+        assert "the same request" not in text(page)
+    call_command("idempotency", "show", "first")
+    assert "second, 5 s later: 201" in capsys.readouterr().out
+    call_command("idempotency", "show", "first", "--json")
+    (shown,) = json.loads(capsys.readouterr().out)["databases"][0]["records"]
+    assert (shown["close_in_time"], shown["same_request"]) == ([str(second.pk)], [])
+
+
+def test_on_the_next_day_the_list_has_times_that_can_be_compared(support, alice, capsys):
+    start = timezone.now().replace(hour=0, minute=10, second=0) - timedelta(days=1)
+    for seconds in (0, 5, 1505):
+        answered(alice, key=f"after-{seconds}", claimed_at=start + timedelta(seconds=seconds))
+    call_command("idempotency", "show", "--customer", "alice")
+    for shown in (text(find(support, "", "alice")), capsys.readouterr().out):
+        assert all(each in shown for each in ("00:10:00", "00:10:05", "00:35:05", "5 s later", "25 min later"))
+
+
+def test_another_customer_or_endpoint_a_refusal_or_a_distant_request_is_no_repeat(support, alice):
     key = answered(alice, fingerprint=SAME)
-    answered(alice, key="other")
+    answered(alice, key="distant", claimed_at=key.claimed_at - timedelta(minutes=31))
+    answered(alice, key="declined", status=402)
     answered(alice, fingerprint=SAME, endpoint="shop.views.refund:POST")
     answered(User.objects.create_user("bob"), fingerprint=SAME)
-    assert support.get(page_of(key)).context["repeats"] == []
+    page = support.get(page_of(key))
+    assert page.context["repeats"] == []
+    assert "Done once" in text(page)
+    assert "All records were searched" in text(page)
     assert text(find(support, "", "alice")).count("no other row") == 3
+
+
+def test_of_many_requests_of_a_caller_the_equal_one_and_the_nearest_are_listed(support, alice):
+    key = answered(alice, fingerprint=SAME)
+    equal = answered(alice, key="equal", fingerprint=SAME, claimed_at=key.claimed_at - timedelta(hours=3))
+    others = [answered(alice, key=f"k{n}", claimed_at=key.claimed_at + timedelta(seconds=n)) for n in range(1, 30)]
+    listed = [each["url"] for each in support.get(page_of(key)).context["repeats"]]
+    assert listed == [page_of(each) for each in (equal, *others[:9])]
 
 
 def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_to_pay_again(support, alice):
@@ -59,6 +96,12 @@ def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_
     assert "Done once" in paid
     assert "refund" not in paid + declined
     assert "don't pay again" in declined
+
+
+def test_a_customer_whose_second_card_has_paid_is_not_told_to_try_again(support, alice):
+    declined = answered(alice, key="first card", status=402)
+    answered(alice, key="second card")
+    assert "To try again" not in text(support.get(page_of(declined)))
 
 
 def test_an_unfinished_repeat_is_found_and_still_asks_for_its_decision(support, alice):
@@ -78,19 +121,15 @@ def test_events_functions_and_converted_records_are_no_repeats(support, alice):
     assert text(find(support, "", "alice")).count("no other row") == 6
 
 
-def test_a_search_for_repeats_that_ran_out_of_time_says_so(support, alice, monkeypatch, capsys):
+def test_a_search_for_repeats_that_ran_out_of_time_says_so_and_gives_no_verdict(support, alice, monkeypatch, capsys):
     first, _second = pay_twice(alice)
     monkeypatch.setattr(key_pages, "PATIENCE", 0)
-    assert "ran out of time" in text(support.get(page_of(first)))
+    page = support.get(page_of(first))
+    assert "ran out of time" in text(page)
+    assert "Done once" not in text(page)
+    assert page.context["verdict"].tone == "open"
     call_command("idempotency", "show", str(first.pk), "--time-limit", "1e-9")
     assert "ran out of time" in capsys.readouterr().out
-
-
-@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL has partitions")
-def test_the_search_for_repeats_begins_in_the_partition_of_the_key(alice):
-    seal_many(10)
-    first, second = pay_twice(alice)
-    assert chunks.split(connection, near=first.expires_at)[0].filter(pk=second.pk).exists()
 
 
 def test_the_lists_show_the_status_and_the_start_of_the_key_as_text(support, alice):

@@ -406,3 +406,4 @@ class TestStory:
         for body in (b"\xff", b"[1]", b'{"id": {"a": 1}}', b"[" * 90_000, None):
             key = answered(alice, key=str(uuid4()), response_body=body)
             assert "Done once" in text(support.get(page_of(key)))
+            key.delete()

@@ -179,7 +179,7 @@ def test_all_whose_key_it_is_are_told(keys):
 def test_with_a_scope_or_by_its_id_a_record_is_found_without_reading_the_others(keys, monkeypatch):
     key = f"1-{uuid4()}"
     wanted, _ = (keys.sealed(new_claim(key=key, scope=f"{whose} shop:POST")) for whose in "ab")
-    monkeypatch.setattr(chunks, "split", lambda connection, near: [])
+    monkeypatch.setattr(chunks, "split_by_time", lambda connection: [])
     document, _ = as_json("show", key, "--scope", wanted.scope)
     assert [record["id"] for record in document["databases"][0]["records"]] == [str(wanted.id)]
     assert command("show", key, "--scope", "c shop:POST")[1].returncode == NEEDS_ATTENTION
