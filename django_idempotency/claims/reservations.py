@@ -10,9 +10,11 @@ An operation can outlast the action that has started it, so each has its own slo
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
+import logging
+from collections.abc import Collection, Iterator
 from dataclasses import asdict, dataclass
 from datetime import timedelta
+from enum import Enum
 from hashlib import sha256
 from uuid import UUID
 
@@ -26,6 +28,14 @@ LONGEST_OPERATION = timedelta(days=30)
 
 _MOST_OPERATIONS = 4
 """So many unfinished operations of one action can reserve its row."""
+
+
+class Note(Enum):
+    """What else must wait for an operation that its action has left unfinished. A note is stored as a slot."""
+
+    CHANGED = "changed"  # The row has changed, but not its version. No tag shows whether its client has seen that.
+    WROTE_FIRST = "wrote"  # The action wrote before the operation, and would write again before it is refused.
+    SUCCEEDED = "succeeded"  # The action has succeeded without the operation, which may be its mail.
 
 
 @dataclass(frozen=True)
@@ -51,6 +61,12 @@ class Reservation:
         """Return the record id of each operation that has the row, and whether it is marked as finished."""
         slots = self._find_operation_slots()
         return {slot.token: is_marked for slot, is_marked in slots if is_marked or _is_unfinished(slot)}
+
+    def note(self, note: Note, record_id: UUID) -> Slot:
+        return Slot(self.slot_alias, f"{note.value}-{record_id}", record_id)
+
+    def with_note(self, note: Note, record_ids: Collection[UUID]) -> set[UUID]:
+        return {record_id for record_id in record_ids if self.note(note, record_id).is_held()}
 
     def take_for_operation(self, record_id: UUID, *, beside: Collection[UUID]) -> bool:
         """Call this before the operation's first record. Return False if a rival has the row.
@@ -98,6 +114,19 @@ class Reservation:
     def slot_alias(self) -> str:
         with_keys = current().DATABASES
         return self.alias if self.alias in with_keys else with_keys[0]
+
+
+def name_operations(record_ids: Collection[UUID]) -> Iterator[tuple[UUID, str | None]]:
+    for alias in current().DATABASES:
+        yield from claims_by_id(alias, record_ids).values_list("pk", "operation")
+
+
+def refuse_for(record_ids: Collection[UUID], refusal: type[Exception]) -> None:
+    """Raise ``refusal`` if there are such unfinished operations, and log them."""
+    if record_ids:
+        names = ", ".join(f"{name} ({record_id})" for record_id, name in name_operations(record_ids))
+        logging.getLogger("django_idempotency").warning("If-Match is refused while this is unfinished: %s", names)
+        raise refusal
 
 
 def _name_slot(holder: str, subject: str) -> str:

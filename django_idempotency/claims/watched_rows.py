@@ -21,6 +21,7 @@ from .reservations import Reservation
 logger = logging.getLogger("django_idempotency")
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
+_OWN_WRITE = re.compile(r"\s*(INSERT INTO|UPDATE|DELETE FROM) [`\"]?idempotency_(key|outcome_count)")
 
 
 def is_write(sql: object) -> bool:
@@ -31,7 +32,8 @@ class WatchedRow:
     """An execute wrapper on each connection, while it is used as a context manager."""
 
     has_written = False
-    """Whether this thread has written to any table."""
+    """Whether this thread has written to any table of the project."""
+    compares = True
 
     def __init__(self, reservation: Reservation) -> None:
         self.reservation = reservation
@@ -59,9 +61,9 @@ class WatchedRow:
     def __call__(self, execute: Callable[..., Any], sql: object, params: Any, many: bool, context: Any) -> Any:
         if not db.find_blocks(self._connection):
             self._noted_in = []
-        if not self._is_own_statement and is_write(sql):
+        if not self._is_own_statement and is_write(sql) and not _OWN_WRITE.match(str(sql)):
             self.has_written = True
-            if context["connection"] is self._connection:
+            if self.compares and context["connection"] is self._connection:
                 self._before_write(str(sql))
         return execute(sql, params, many, context)
 

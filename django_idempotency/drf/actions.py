@@ -17,6 +17,7 @@ from rest_framework.response import Response
 
 from ..claims.claim import find_current_claim
 from ..claims.phased import PhasedClaim
+from ..claims.reservations import Note, refuse_for
 from ..claims.slots import Slot
 from ..core.scope import endpoint_name, endpoint_of
 from ..internals.django.db import cannot_commit
@@ -102,12 +103,13 @@ class RunningAction:
             return
         row = self._watch(version.instance, version.field, version.alias)
         if is_first_check and has_tag(self._view.request):
-            self._slot, unfinished = version.reserve()
+            self._slot, rivals, others = version.reserve()
             self._until_end.enter_context(self._slot.kept())
             # A view in PHASED mode will start an operation, and may write before it does.
-            if isinstance(self._claim, PhasedClaim) and unfinished - {self._claim.row.id}:
-                raise PreconditionFailed
-            row.note_tag(version.reservation, unfinished, PreconditionFailed)
+            if isinstance(self._claim, PhasedClaim):
+                refuse_for(rivals - {self._claim.row.id}, PreconditionFailed)
+            refuse_for(version.reservation.with_note(Note.WROTE_FIRST, rivals), PreconditionFailed)
+            row.note_tag(version.reservation, rivals, others, PreconditionFailed)
         if is_first_check:
             self.needs_check = row.has_written = False
             self.version = version
@@ -122,6 +124,7 @@ class RunningAction:
         reservation = describe_row(instance, field, alias)
         if self._row is None or self._row.reservation.row != reservation.row:
             self._row = ActionRow(reservation)
+            self._row.compares = self._view.detect_changes
             self._lock = partial(LockedVersion, instance, field, alias)
             self._until_end.enter_context(self._row)
             action_row.set(self._row)
@@ -135,9 +138,12 @@ class RunningAction:
             return
         if self.version and has_succeeded:
             self.version.finish_action()
-        if self._row.end():  # The response must show the new version.
+        if self._row.end(has_succeeded=has_succeeded):  # The response must show the new version.
             with transaction.atomic(using=connection.alias), suppress(ObjectDoesNotExist):
                 self.version = self._lock()
+                # An on_commit hook may still save the instance, and django-concurrency refuses an older version.
+                if self.version.field.value_from_object(self.version.instance) == self.version.current - 1:
+                    setattr(self.version.instance, self.version.field.attname, self.version.current)
 
     def _is_tag_for_another(self, field: Field[Any, Any]) -> bool:
         """The GET of this URL may show another object, such as the address of an order."""

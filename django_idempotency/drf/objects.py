@@ -40,6 +40,16 @@ def find_serializer(response: object) -> Any:
     return getattr(getattr(response, "data", None), "serializer", None)
 
 
+def find_serialized(data: Any) -> Iterator[tuple[dict[str, Any], Any, object]]:
+    """Yield each ``serializer.data`` of one object in a body, with its serializer and that object."""
+    serializer = getattr(data, "serializer", None)
+    if isinstance(data, dict) and hasattr(serializer, "fields"):
+        yield data, serializer, getattr(serializer, "instance", None)
+    elif isinstance(data, dict | list):
+        for part in data.values() if isinstance(data, dict) else data:
+            yield from find_serialized(part)
+
+
 @contextmanager
 def replace_method(view: object, name: str, replacement: Callable[..., Any]) -> Iterator[None]:
     """Replace a method on the instance. A method of the mixin would be skipped by overrides without ``super()``."""

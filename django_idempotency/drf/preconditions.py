@@ -24,6 +24,7 @@ from .actions import RunningAction
 from .chosen_ids import find_id_fields, refuse_overwriting
 from .etags import PreconditionFailed, has_tag, name_model, read_versions, set_cacheable_etag
 from .objects import (
+    find_serialized,
     find_serializer,
     find_writing_actions,
     has_queryset,
@@ -61,6 +62,7 @@ class PreconditionMixin(_Base):
     version_field = "version"
     precondition_required = False
     create_by_put = False
+    detect_changes = True
 
     _is_changing = False
     _has_changed = False
@@ -192,8 +194,8 @@ class PreconditionMixin(_Base):
         self._check_preconditions(version)
         if action:
             action.accept(version)
-        elif has_tag(self.request):
-            slot, _ = version.reserve()
+        elif has_tag(self.request) and self.detect_changes:
+            slot, *_ = version.reserve()
             slot.release()  # The row stays locked until its version has risen.
         return version
 
@@ -269,12 +271,12 @@ class PreconditionMixin(_Base):
     def _show_stored_version(self, response: Response, version: LockedVersion) -> None:
         """Correct the response if the row has another version than the handler knew, for example from a trigger."""
         instance = self._find_shown_instance(response)
-        if not version.is_same_row(instance):
-            return
-        setattr(instance, self.version_field, version.current)
-        for name, field in getattr(find_serializer(response), "fields", {}).items():
-            if field.source == self.version_field and isinstance(response.data.get(name), int):
-                response.data[name] = version.current
+        if version.is_same_row(instance):
+            setattr(instance, self.version_field, version.current)
+        for data, serializer, shown in find_serialized(getattr(response, "data", None)):
+            for name, field in serializer.fields.items():
+                if field.source == self.version_field and version.is_same_row(shown) and type(data.get(name)) is int:
+                    data[name] = version.current
 
     def _check_may_add(self) -> None:
         """Check the permission to create, too. ``get_permissions()`` may depend on the method or on the action."""

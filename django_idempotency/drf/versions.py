@@ -10,7 +10,7 @@ from uuid import UUID
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
-from ..claims.reservations import Reservation
+from ..claims.reservations import Note, Reservation, refuse_for
 from ..claims.slots import Slot
 from .etags import PreconditionFailed
 
@@ -94,8 +94,8 @@ class LockedVersion:
     def reservation(self) -> Reservation:
         return replace(describe_row(self.instance, self.field, self.alias), version=self.original)
 
-    def reserve(self) -> tuple[Slot, set[UUID]]:
-        """Take the slot of this version. Return it, and the record ids of the unfinished operations on the row.
+    def reserve(self) -> tuple[Slot, set[UUID], set[UUID]]:
+        """Take the slot of this version. Return it, and the ``rivals`` and ``others`` of ``ActionRow.note_tag``.
 
         The row is locked, so no other request is between its check and its slot. Unlike a query, the insert of the
         slot also notices a rival that the snapshot of this transaction does not show.
@@ -105,10 +105,12 @@ class LockedVersion:
         operations = self.reservation.find_operations()
         if any(operations.values()):
             raise PreconditionFailed
+        rivals = operations.keys() - self.reservation.with_note(Note.SUCCEEDED, operations)
+        refuse_for(self.reservation.with_note(Note.CHANGED, rivals), PreconditionFailed)
         slot = self.reservation.take_for_action()
         if slot is None:
             raise PreconditionFailed
-        return slot, set(operations)
+        return slot, rivals, operations.keys() - rivals
 
     def finish_action(self) -> None:
         """Like ``finish_change``, where the lock may have ended."""

@@ -88,7 +88,7 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
     progress = claim.progress
     if progress is None:
         terms = note_terms(claim.policy, current().resolve(definition.policy))
-        terms |= note_schemas() | note_reservation(claim.row.id)
+        terms |= note_schemas() | note_reservation(claim.row.id, definition.name)
         return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms, locale=note_locale())
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")

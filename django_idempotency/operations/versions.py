@@ -17,11 +17,11 @@ from uuid import UUID
 from django.db import Error as DatabaseFailure
 
 from ..claims.phased import PhasedClaim
-from ..claims.reservations import LONGEST_OPERATION, Reservation
-from ..claims.slots import Slot
+from ..claims.reservations import LONGEST_OPERATION, Note, Reservation, name_operations, refuse_for
 from ..claims.watched_rows import WatchedRow
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
+from .answers import is_of_function
 from .terms import RESERVATION
 
 BeforeSeal = Callable[[int], None]
@@ -35,28 +35,33 @@ class ActionRow(WatchedRow):
         super().__init__(reservation)
         self._refusal: type[Exception] | None = None
         self._rivals: set[UUID] = set()
+        self._others: set[UUID] = set()
         self._unfinished: set[UUID] = set()
         self._finished: dict[UUID, Reservation] = {}
 
-    def note_tag(self, reservation: Reservation, unfinished: set[UUID], refusal: type[Exception]) -> None:
+    def note_tag(self, reservation: Reservation, rivals: set[UUID], others: set[UUID], error: type[Exception]) -> None:
         """Let the operations of this action reserve the row, because its tag has been checked.
 
-        :param unfinished: the record ids of the operations that had the row then. Only those may run.
-        :param refusal: what any other operation raises instead of beginning.
+        :param rivals: the record ids of the operations that had the row then. Only those may run.
+        :param others: those that had it too, but whose actions have succeeded.
+        :param error: what any other operation raises instead of beginning.
         """
         self.reservation = reservation
-        self._rivals = unfinished
-        self._refusal = refusal
+        self._rivals = rivals
+        self._others = others
+        self._refusal = error
 
-    def reserve(self, record_id: UUID) -> None:
+    def reserve(self, record_id: UUID, name: str) -> None:
         """Call this before a new operation begins."""
         if self._refusal is None:
             return
         # Even if a sweeper has finished the other operation since the check: the tag is outdated then.
-        if self._rivals - {record_id}:
-            raise self._refusal
+        refuse_for(self._rivals - {record_id}, self._refusal)
+        if not (self._finished or self._unfinished):  # An action may have called its unfinished payment a success.
+            same = {other for other, its_name in name_operations(self._others) if its_name == name}
+            refuse_for(same - {record_id}, self._refusal)
         self._release()
-        if not self.reservation.take_for_operation(record_id, beside=self._unfinished):
+        if not self.reservation.take_for_operation(record_id, beside=self._unfinished | self._others):
             raise self._refusal
 
     @contextmanager
@@ -68,6 +73,8 @@ class ActionRow(WatchedRow):
             nonlocal must_rise
             must_rise = _finish(claim, reservation, status)
 
+        # A view in PHASED mode is refused before it writes, whatever it did before.
+        wrote_first = self.has_written and self._refusal is not None and is_of_function(claim.row.scope)
         self.has_written = True
         self._rivals.discard(record_id)
         try:
@@ -80,12 +87,18 @@ class ActionRow(WatchedRow):
                     self.spend(self.reservation.version)
             elif claim.progress is not None:
                 self._unfinished.add(record_id)
+                if wrote_first and self.compares:
+                    with suppress(DatabaseFailure):  # It would hide the reason for which the key is held.
+                        reservation.note(Note.WROTE_FIRST, record_id).take(LONGEST_OPERATION)
 
-    def end(self) -> bool:
+    def end(self, *, has_succeeded: bool) -> bool:
         """Call this after the action. Return whether the version had to be raised."""
         has_raised = False
         if self._unfinished:
             _leave_to_finisher(self, min(self._unfinished))
+            if has_succeeded and self._refusal is not None:
+                for record_id in self._unfinished:
+                    self.reservation.note(Note.SUCCEEDED, record_id).take(LONGEST_OPERATION)
         else:
             has_raised = self.raise_if_changed()
         self._release()
@@ -100,12 +113,12 @@ class ActionRow(WatchedRow):
 action_row: ContextVar[ActionRow | None] = ContextVar("django_idempotency_action_row", default=None)
 
 
-def note_reservation(record_id: UUID) -> dict[str, Any]:
+def note_reservation(record_id: UUID, name: str) -> dict[str, Any]:
     """Reserve the row of the running action for a new operation. Return the terms by which a sweeper finds that row."""
     row = action_row.get()
     if row is None:
         return {}
-    row.reserve(record_id)
+    row.reserve(record_id, name)
     return {RESERVATION: asdict(row.reservation)}
 
 
@@ -140,19 +153,14 @@ def raising_version(claim: PhasedClaim, progress: Progress | None) -> Iterator[B
 
 def _leave_to_finisher(watched: WatchedRow, record_id: UUID) -> None:
     if watched.find_outdated_version() is not None:
-        _note_of_change(watched.reservation, record_id).take(LONGEST_OPERATION)
-
-
-def _note_of_change(reservation: Reservation, record_id: UUID) -> Slot:
-    """This slot is taken if an earlier run has changed the row, and has left its version as it was."""
-    return Slot(reservation.slot_alias, f"changed-{record_id}", record_id)
+        watched.reservation.note(Note.CHANGED, record_id).take(LONGEST_OPERATION)
 
 
 def _finish(claim: PhasedClaim, reservation: Reservation, status: int) -> bool:
     """Return whether the version must rise, even if this run has not changed the row."""
     was_reserved = reservation.mark_finished(claim.row.id)
-    was_changed = claim.taken_over is not None and _note_of_change(reservation, claim.row.id).release()
-    return was_changed or (was_reserved and status < 400)
+    notes = [note for note in Note if claim.taken_over and reservation.note(note, claim.row.id).release()]
+    return Note.CHANGED in notes or (was_reserved and status < 400)
 
 
 def raise_version_of_mark(mark: str) -> None:

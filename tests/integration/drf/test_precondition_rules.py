@@ -139,7 +139,17 @@ def test_alone_an_action_with_the_current_tag_does_what_it_does_without(
     finisher = "sweeper" if by_sweeper else "retry"
     with_tags = play_alone(start(version_field, isolation), plan, meanwhile, finisher, with_tags=True)
     without = play_alone(start(version_field, isolation), plan, meanwhile, finisher, with_tags=False)
-    assert with_tags == without, "rule 1"
+    first, *later = with_tags[0]
+    if has_written_unseen(plan) and (412, None) in later:
+        assert first == without[0][0], "rule 1"
+    else:
+        assert with_tags == without, "rule 1"
+
+
+def has_written_unseen(plan):
+    """The cases of the manual in which the tag of an unfinished payment gets 412."""
+    payment = plan.payment
+    return payment is not None and (payment.first_phase == "update rows" or plan.steps[0] != payment)
 
 
 @generated
