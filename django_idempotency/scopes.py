@@ -195,11 +195,13 @@ def _has_new_session(request: Any) -> bool:
     return not any(session.session_key in str(sent) for sent in (*request.COOKIES.values(), *request.headers.values()))
 
 
-def by_credential(request: Any) -> str | None:
+def by_credential(request: Any, *, per_token: bool = False) -> str | None:
     """Return the user and the API key in ``request.auth``: a row, a text or a number. Use it if one user has several.
 
     If a client renews its credential between two attempts, the request runs twice. A session, a JSON Web Token or a
     token of django-rest-knox that expires counts for its user. Anything else is refused.
+
+    :param per_token: make each token of django-rest-knox a caller, even if it expires.
     """
     if would_authenticate(request, "auth"):
         return None
@@ -210,13 +212,15 @@ def by_credential(request: Any) -> str | None:
     user = by_user(request)
     if not digest:
         return user
-    if user and is_login_token(request.auth) and not names_login_tokens.get():
+    if asks_former_name.get():
+        per_token = not per_token
+    if user and is_login_token(request.auth) and not per_token:
         return user
     return f"{user or ''}/{digest}"
 
 
-names_login_tokens = ContextVar("django_idempotency_names_login_tokens", default=False)
-"""Set to find the records of format 6, where such a token was a caller."""
+asks_former_name = ContextVar("django_idempotency_asks_former_name", default=False)
+"""Set to find the records that were made with the other value of ``per_token``. Until format 6, it was always on."""
 
 
 def is_login_token(credential: Any) -> bool:

@@ -159,9 +159,10 @@ class Guard(FrameworkAdapter):
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return self._view.get_idempotency_scope(self.view_request, policy)
 
+    def has_scope_hook(self) -> bool:
+        return overrides(type(self._view), "get_idempotency_scope")
+
     def name_client(self) -> str | None:
-        if overrides(type(self._view), "get_idempotency_scope"):
-            return None
         return super().name_client() or name_api_key(self._view, self.view_request)
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:

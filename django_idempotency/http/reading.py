@@ -11,7 +11,7 @@ from uuid import uuid4
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, UnreadablePostError
 
-from ..claims.claiming import KeyedRequest, refuse_outage
+from ..claims.claiming import KeyedRequest, has_record, refuse_outage
 from ..core.errors import (
     AnonymousScope,
     IdempotencyError,
@@ -27,7 +27,7 @@ from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
 from ..internals.django.requests import parsed_form, would_authenticate
 from ..keys import FORM_FIELD
-from ..notices import warn_once
+from ..notices import log_once, warn_once
 from ..scopes import (
     GENERIC,
     GUEST_NAME,
@@ -68,6 +68,10 @@ class Reader:
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
+
+    def has_scope_hook(self) -> bool:
+        """Return whether a method of the project names the caller, whatever the scope of the policy is."""
+        return False
 
     def is_anonymous(self) -> bool:
         return not is_authenticated(self.view_request)
@@ -117,11 +121,12 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
                 refuse_partial_form(request)  # The key may be in the part that is missing.
             return None
         principal = call_and_rewind(request, view_request, reader.read_principal, policy)
-        principal = _find_former_principal(plan, reader, key) or principal
+        principal = _find_former_principal(plan, reader, key, principal) or principal
         if policy.allow_anonymous and _may_run_anonymously(policy, reader, principal):
+            _warn_if_partner_is_unprotected(plan, reader)
             return RequestOutcome.ANONYMOUS
         if names_nobody(principal) and by_user(view_request) is None:
-            principal = _require_client(policy, reader)
+            principal = _require_client(plan, reader)
         scope = build_scope(principal, plan.endpoint)
         content = reader.read_content(policy, principal)
         if policy.fingerprint.include:
@@ -140,28 +145,61 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         raise
 
 
-def _require_client(policy: ResolvedPolicy, reader: Reader) -> str:
-    """Name a partner that has no user. Not so under a scope of the project, which refuses such callers on purpose."""
-    is_ours = policy.scope in (*GENERIC, by_user_or_session)
-    client = reader.name_client() if is_ours and not is_authenticated(reader.view_request) else None
+def _names_partners(plan: Plan, reader: Reader) -> bool:
+    """A scope of the project refuses callers without a user on purpose."""
+    return plan.policy.scope in (*GENERIC, by_user_or_session) and not reader.has_scope_hook()
+
+
+def _require_client(plan: Plan, reader: Reader) -> str:
+    """Name a partner that has no user."""
+    may_be_partner = _names_partners(plan, reader) and not is_authenticated(reader.view_request)
+    client = reader.name_client() if may_be_partner else None
     if client is None:
+        raise AnonymousScope
+    if plan.policy.scope is by_user_or_session and not name_application(reader.view_request):
+        # All guests may share the API key, and a retry that has a session would run again.
+        log_once(
+            "%s answers a caller with an API key and no session with 403. Give guests a session first. If each API "
+            "key is one caller, set scope=by_user in its policy.",
+            plan.endpoint,
+        )
         raise AnonymousScope
     return client
 
 
-def _find_former_principal(plan: Plan, reader: Reader, key: str) -> str | None:
+def _warn_if_partner_is_unprotected(plan: Plan, reader: Reader) -> None:
+    if _names_partners(plan, reader) and name_application(reader.view_request):
+        warn_once(
+            plan.endpoint,
+            "%s ignores the idempotency key of a caller with OAuth client credentials, so each retry runs again. Set "
+            "allow_anonymous=False in its policy.",
+            plan.endpoint,
+        )
+
+
+def _find_former_principal(plan: Plan, reader: Reader, key: str, principal: str | None) -> str | None:
     """Return the name that the caller had when the key was recorded, if that was another one."""
     request, view_request = reader.request, reader.view_request
     read_again = partial(call_and_rewind, request, view_request, reader.read_principal, plan.policy)
     if hasattr(getattr(request, "session", None), GUEST_NAME):
         reader.is_guest = True
-        return find_former_principal(request, plan, key, read_again)
-    if plan.policy.scope in (None, by_user) or would_authenticate(view_request, "auth"):
+        former = find_former_principal(request, plan, key, read_again)
+        return former or (_find_application(plan, reader, key) if principal else None)
+    may_name_tokens = plan.policy.scope not in (None, by_user) or reader.has_scope_hook()
+    if not may_name_tokens or would_authenticate(view_request, "auth"):
         return None
     if is_login_token(getattr(view_request, "auth", None)):
         from ..compat.records.login_tokens import find_principal_of_token
 
-        return find_principal_of_token(plan, key, read_again)
+        return find_principal_of_token(plan, key, principal, read_again)
+    return None
+
+
+def _find_application(plan: Plan, reader: Reader, key: str) -> str | None:
+    """Return the caller's OAuth application if ``key`` has a record under it, from before the caller had a session."""
+    application = name_application(reader.view_request) if _names_partners(plan, reader) else None
+    if application and has_record(plan.policy, build_scope(application, plan.endpoint), key):
+        return application
     return None
 
 

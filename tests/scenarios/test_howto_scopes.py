@@ -57,7 +57,7 @@ def test_the_subject_of_a_token_is_a_caller(site):
 
 
 def test_each_api_key_of_a_user_is_a_caller(site, settings):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "import by_credential").IDEMPOTENCY
+    settings.IDEMPOTENCY = run_recipe("scopes.md", '"SCOPE": by_credential').IDEMPOTENCY
     partners = User.objects.create(username="partners")
     site.add(viewset(Handling(answers()), {}, **authenticating(lambda request: (partners, request.headers["Token"]))))
     assert_callers(site, {"Token": "sk_live"}, {"Token": "sk_live"}, {"Token": "sk_test"})

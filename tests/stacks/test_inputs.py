@@ -1,10 +1,13 @@
 """Situations from public bug reports. They need settings of their own, and so a process of their own."""
 
+import json
 import os
 import subprocess
 import sys
 
 import pytest
+
+from tests.support.releases import RELEASES, ROOT, export
 
 SETTINGS = "tests.stacks.inputs.settings"
 
@@ -18,6 +21,17 @@ def run(*arguments, **variables):
 
 def test_lockouts_partners_renewed_tokens_and_camel_case():
     run("pytest", "-n0", "-q", "--noconftest", "-Wdefault", f"--ds={SETTINGS}", "tests/stacks/inputs/cases.py")
+
+
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
+def test_a_request_of_a_release_is_replayed_under_a_scope_that_adds_a_tenant_to_a_knox_token(release, tmp_path):
+    def sell(package, *scopes):
+        command = [sys.executable, ROOT / "tests/stacks/inputs/till.py", tmp_path, *scopes]
+        environment = os.environ | {"PYTHONPATH": str(package)}
+        return json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout)
+
+    assert sell(export(RELEASES[release], tmp_path / "release"), "plain") == [{"status": 201, "sales": 1}]
+    assert sell(ROOT, "plain", "per_token") == [{"status": 201, "sales": 1}] * 2
 
 
 @pytest.mark.parametrize("app", ["cacheops", "cachalot"])

@@ -1,4 +1,4 @@
-"""Until format 6, ``by_credential`` named a caller by their token of django-rest-knox, and not only by their user."""
+"""``by_credential`` named a caller by their token of django-rest-knox until format 6, and then only by their user."""
 
 from __future__ import annotations
 
@@ -7,16 +7,18 @@ from collections.abc import Callable
 from ...claims.claiming import has_record
 from ...core.scope import build_scope
 from ...http.plan import Plan
-from ...scopes import names_login_tokens
+from ...scopes import asks_former_name
 
 
-def find_principal_of_token(plan: Plan, key: str, read_principal: Callable[[], str | None]) -> str | None:
-    """Return the principal that the caller had then, if ``key`` has a record under it, or None."""
-    before = names_login_tokens.set(True)
+def find_principal_of_token(
+    plan: Plan, key: str, current: str | None, read_principal: Callable[[], str | None]
+) -> str | None:
+    """Return the principal that the caller had before, if ``key`` has a record under it, or None."""
+    before = asks_former_name.set(True)
     try:
         principal = read_principal()  # The scope of the project may add something to the name, such as a tenant.
     finally:
-        names_login_tokens.reset(before)
-    if not principal or not has_record(plan.policy, build_scope(principal, plan.endpoint), key):
+        asks_former_name.reset(before)
+    if not principal or principal == current or not has_record(plan.policy, build_scope(principal, plan.endpoint), key):
         return None
     return principal

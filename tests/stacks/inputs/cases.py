@@ -6,6 +6,7 @@ from uuid import uuid4
 import pytest
 from django.contrib.auth import authenticate, user_login_failed
 from django.contrib.auth.models import Group, User
+from django.contrib.sessions.backends.db import SessionStore
 from django.core import checks
 from django.core.cache import cache
 from django.urls import path
@@ -26,6 +27,7 @@ from rest_framework_api_key.permissions import HasAPIKey
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy, scopes
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.notices import forget_warnings
+from tests.support.recipes import run_recipe
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -38,12 +40,14 @@ def create_row(view, request):
 def serve(settings):
     def serve(policy=None, user=None, **attributes):
         attributes = {"post": create_row, **attributes}
-        attributes["idempotency_policy"] = IdempotencyPolicy(required=False, **policy or {})
+        attributes.setdefault("idempotency_policy", IdempotencyPolicy(required=False, **policy or {}))
         view = type("Payouts", (IdempotencyMixin, APIView), attributes).as_view()
         settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("", view)]})
 
-        def post(body=None, *, key="k", credentials=None):
+        def post(body=None, *, key="k", credentials=None, session=None):
             client = APIClient()
+            if session:
+                client.cookies["sessionid"] = session
             if user:
                 client.force_authenticate(user)
             headers = {"Idempotency-Key": key, "Authorization": credentials}
@@ -90,6 +94,35 @@ def test_axes_locks_a_caller_with_keys_out_as_it_does_one_without(
     assert len(mails) == 4
 
 
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+@pytest.mark.parametrize(("follows_guide", "count"), [(True, 1), (False, 2)])
+def test_a_failed_login_is_counted_once_only_by_a_receiver_that_writes_no_row(serve, ann, mode, follows_guide, count):
+    def pay_out(view, request):
+        authenticate(request._request, username="ann", password="wrong")
+        raise PermissionDenied
+
+    def write_row(**_):
+        Group.objects.create(name="failure")
+        if not follows_guide:
+            recipe.count_failure(credentials={"username": "ann"})
+
+    cache.clear()
+    recipe = run_recipe("other-packages.md", "user_login_failed")
+    if not follows_guide:
+        user_login_failed.disconnect(recipe.count_failure)
+    user_login_failed.connect(write_row)
+    status = serve({"mode": mode}, ann, post=pay_out)().status_code
+    user_login_failed.disconnect(write_row)
+    user_login_failed.disconnect(recipe.count_failure)
+    assert (status, Group.objects.count(), cache.get("failures:ann")) == (403, 1, count)
+
+
+def start_session():
+    session = SessionStore()
+    session.create()
+    return session.session_key
+
+
 def issue_token(application):
     expires = timezone.now() + timedelta(hours=1)
     token = AccessToken.objects.create(application=application, token=uuid4().hex, expires=expires, scope="write")
@@ -104,6 +137,68 @@ def test_a_partner_with_client_credentials_gets_its_own_replay_also_with_a_renew
     first, renewed, other = (post(credentials=issue_token(each)) for each in (north, north, south))
     assert (first.status_code, other.status_code, Group.objects.count()) == (201, 201, 2)
     assert renewed.json() == first.json() != other.json()
+
+
+class TestClientCredentialsBesideGuests:
+    @pytest.fixture
+    def credentials(self):
+        return issue_token(Application.objects.create(authorization_grant_type="client-credentials"))
+
+    @pytest.fixture
+    def serve(self, serve):
+        access = {"authentication_classes": [OAuth2Authentication], "permission_classes": []}
+        return lambda **policy: serve({"scope": scopes.by_user_or_session, **policy}, **access)
+
+    @pytest.mark.parametrize("scope", [None, scopes.by_user_or_session])
+    def test_the_log_names_a_view_that_serves_a_partner_unprotected(self, serve, credentials, caplog, scope):
+        post = serve(scope=scope, allow_anonymous=True)
+        assert [post(credentials=credentials).status_code for _ in "ab"] == [201, 201]
+        [warning] = [each for each in caplog.messages if "client credentials" in each]
+        assert "Payouts:POST" in warning
+        assert "allow_anonymous=False" in warning
+
+    def test_a_stranger_or_a_caller_with_a_session_causes_no_warning(self, serve, credentials, caplog):
+        post = serve(allow_anonymous=True)
+        assert post().status_code == post(credentials=credentials, session=start_session()).status_code == 201
+        assert "client credentials" not in caplog.text
+
+    @pytest.mark.parametrize("gets_session", [False, True])
+    def test_a_partner_gets_a_replay_from_a_view_that_overrides_allow_anonymous(
+        self, serve, credentials, settings, gets_session
+    ):
+        settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
+        post = serve(allow_anonymous=False)
+        first = post(credentials=credentials)
+        retry = post(credentials=credentials, session=gets_session and start_session())
+        assert (retry.status_code, retry.json(), Group.objects.count()) == (201, first.json(), 1)
+
+    def test_guests_with_sessions_behind_one_application_stay_different_callers(self, serve, credentials):
+        post = serve()
+        assert [post(credentials=credentials, session=start_session()).status_code for _ in "ab"] == [201, 201]
+        assert Group.objects.count() == 2
+
+
+class TestGuestsBehindOneApiKey:
+    @pytest.fixture
+    def credentials(self):
+        return f"Api-Key {APIKey.objects.create_key(name='app')[1]}"
+
+    def test_a_guest_who_gets_a_session_between_two_attempts_orders_once(self, serve, credentials, caplog):
+        post = serve({"scope": scopes.by_user_or_session}, authentication_classes=[], permission_classes=[HasAPIKey])
+        session = start_session()
+        statuses = [post(credentials=credentials, session=each).status_code for each in (None, session, session)]
+        assert (statuses, Group.objects.count()) == ([403, 201, 201], 1)
+        [warning] = [each for each in caplog.messages if "scope=by_user" in each]
+        assert "Payouts:POST" in warning
+
+    def test_by_user_in_the_policy_names_a_partner_although_the_settings_are_for_guests(
+        self, serve, credentials, settings
+    ):
+        settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
+        policy = run_recipe("scopes.md", "scope=by_user,").idempotency_policy
+        post = serve(idempotency_policy=policy, authentication_classes=[], permission_classes=[HasAPIKey])
+        assert [post(credentials=credentials).status_code for _ in "ab"] == [201, 201]
+        assert Group.objects.count() == 1
 
 
 @pytest.mark.parametrize("permission", [HasAPIKey, HasAPIKey | IsAuthenticated])
@@ -154,6 +249,14 @@ class TestKnox:
     def test_tokens_that_never_expire_stay_different_callers(self, post, ann):
         for _ in "ab":
             post(credentials=f"Token {AuthToken.objects.create(ann, expiry=None)[1]}")
+        assert Group.objects.count() == 2
+
+    def test_two_tills_that_number_their_receipts_each_sell_once_with_per_token(self, serve, ann):
+        policy = run_recipe("scopes.md", "per_token").idempotency_policy
+        post = serve(idempotency_policy=policy, authentication_classes=[TokenAuthentication])
+        north, south = (f"Token {AuthToken.objects.create(ann)[1]}" for _ in "ab")
+        first, other, retry = (post(key="receipt-1", credentials=each) for each in (north, south, north))
+        assert retry.json() == first.json() != other.json()
         assert Group.objects.count() == 2
 
     def test_a_record_under_the_name_of_the_token_is_still_replayed(self, post, ann):

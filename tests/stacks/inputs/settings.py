@@ -1,10 +1,12 @@
 import os
 
 SECRET_KEY = "for tests"
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+ALLOWED_HOSTS = ["testserver"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ.get("SQLITE_FILE", ":memory:")}}
 INSTALLED_APPS = [
     "django.contrib.auth",
     "django.contrib.contenttypes",
+    "django.contrib.sessions",
     "axes",
     "django_idempotency",
     "knox",
@@ -14,7 +16,7 @@ INSTALLED_APPS = [
 ]
 AUTHENTICATION_BACKENDS = ["axes.backends.AxesStandaloneBackend", "django.contrib.auth.backends.ModelBackend"]
 CACHEOPS = {"*.*": {"ops": "all", "timeout": 60}}
-MIDDLEWARE = ["axes.middleware.AxesMiddleware"]
+MIDDLEWARE = ["django.contrib.sessions.middleware.SessionMiddleware", "axes.middleware.AxesMiddleware"]
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 
 if os.environ.get("FOLLOWS_HINT"):
