@@ -32,6 +32,12 @@ part_released_example() {
     IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.released_example -q
 }
 
+# The same generated viewsets and clients on the latest release and on today's package.
+part_differences() {
+    install_project
+    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.differences
+}
+
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
 part_thorough() {
     install_project
