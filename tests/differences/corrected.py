@@ -87,9 +87,12 @@ def follows_a_write_before_once(difference):
 
 def follows_a_success_with_an_unfinished_operation(difference):
     action = difference.action(difference.number)
-    names = {name for name, _ in difference.before.unfinished}
-    starts_another = action and action.operations and action.operations[0].name not in names
-    return difference.is_now_accepted and names and not difference.failed_moves and starts_another
+    unfinished = {name for name, _ in difference.before.unfinished}
+    started = [operation.name for operation in action.operations] if action else []
+    starts_another = started and started[0] not in unfinished
+    pays_again = "pay" in started and "pay" in unfinished
+    has_succeeded = unfinished and not difference.failed_moves
+    return difference.is_now_accepted and has_succeeded and starts_another and not pays_again
 
 
 def follows_the_insert_of_another_child(difference):
