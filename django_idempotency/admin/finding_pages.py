@@ -47,6 +47,8 @@ class _Result(NamedTuple):
     reached: float = inf
     """How far back a search got that can go on, in seconds since the epoch."""
 
+    is_partial: bool = False
+
 
 @dataclass
 class _Findings:
@@ -66,7 +68,9 @@ class FindingPages(KeyPages):
             raise PermissionDenied
         customer = _read_parameter(request, "customer")
         key = _read_parameter(request, "key")
-        answer, found, decisions, reached = _search(request, customer, key, sees_users=_may_view_users(request))
+        answer, found, decisions, reached, is_partial = _search(
+            request, customer, key, sees_users=_may_view_users(request)
+        )
         if found and not answer:
             return HttpResponseRedirect(self.address_of(found[0]))
         if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
@@ -79,6 +83,7 @@ class FindingPages(KeyPages):
             "key": key,
             "answer": answer,
             "events": decisions,
+            "is_partial": is_partial,
             "further": urlencode(further) if reached < inf else "",
             "found": [self._describe_found(record, repeats.get(record.pk, [])) for record in found],
         }
@@ -144,7 +149,7 @@ def _search(request: HttpRequest, customer: str, text: str, *, sees_users: bool)
             return _Result(gone, decisions=decisions)
     doubt = _explain_doubt(findings, _read_before(request))
     if doubt:
-        return _Result(doubt, records[:MOST_RESULTS], reached=max(findings.reached, default=inf))
+        return _Result(doubt, records[:MOST_RESULTS], reached=max(findings.reached, default=inf), is_partial=True)
     if records:
         return _Result(_introduce(len(records), has_key=bool(keys)), records[:MOST_RESULTS])
     return _Result(_explain_absence(customer, has_key=bool(keys), is_user=bool(users), sees_users=sees_users))
@@ -198,11 +203,12 @@ def _explain_doubt(findings: _Findings, before: float) -> str:
         )
     elif findings.reached:
         reached = display.format_exact_time(max(findings.reached))
-        sentences.append(_("The search ran out of time. It has read the records that were stored since %s.") % reached)
-    elif sentences and len(findings.records) > MOST_RESULTS:
-        sentences.append(_introduce(len(findings.records), has_key=False))
+        text = _("The search ran out of time at about %s. A few newer records may be stored further back.")
+        sentences.append(text % reached)
     elif sentences:
-        sentences.append(_("It has read all earlier records."))
+        sentences.append(_("It has read all remaining records. Compare these with the ones before."))
+    if sentences and len(findings.records) > MOST_RESULTS:
+        sentences.append(_introduce(len(findings.records), has_key=False))
     return " ".join(sentences)
 
 

@@ -33,6 +33,7 @@ from .references import find_references
 from .story import describe_told, summarize, tell_decisions, tell_story
 
 _MOST_OF_A_BODY = 20_000
+_SEARCH_FURTHER_FOR = 0.6  # seconds, so that a page comes within one
 
 
 class SingleKeyPages(DecisionPages):
@@ -58,7 +59,8 @@ class SingleKeyPages(DecisionPages):
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
-        repeats = find_repeats(key, deadline=time.monotonic() + PATIENCE, only_close=True)
+        now = time.monotonic()
+        repeats = find_repeats(key, deadline=now + PATIENCE, enough_at=now + _SEARCH_FURTHER_FOR)
         return {
             "title": _("%(request)s of %(caller)s") % names,
             "subtitle": None,
@@ -66,6 +68,7 @@ class SingleKeyPages(DecisionPages):
             "repeats": [self.link_repeat(key, other) for other in repeats.records],
             "repeats_advice": display.NEW_KEY if may_be_double(key, repeats.records) else "",
             "searched": "" if repeats.radius is None else display.describe_radius(key, repeats.radius),
+            "is_partial": repeats.is_partial,
             "next_sweep": display.format_time(key.sweep_after) if _is_postponed(key) else "",
             "told": describe_told(key),
             "events": tell_story(key),

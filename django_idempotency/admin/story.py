@@ -96,6 +96,10 @@ _NOT_ALONE = Summary(
     gettext_lazy("We received another request at about that time, and are checking it. Please don't pay again."),
     gettext_lazy("They may have meant both. A retry with a new card token looks the same. Compare the payments."),
 )
+_CHECK_THE_OTHER = gettext_lazy(
+    "This one didn't go through. Before you pay again, let us check another one that came at about that time."
+)
+_DONE_AT_LEAST_ONCE = gettext_lazy("Done, and no other request was found nearby")
 _UNCHECKED = Summary("open", gettext_lazy("Answered, and other requests are not checked"), _WAIT)
 _IN_FLIGHT = {
     "in flight": Summary(
@@ -125,9 +129,14 @@ def summarize(key: Any, repeats: Repeats) -> Summary:
     successes = [other for other in repeats.records if may_have_run(other)]
     if any(is_equal(key, other) for other in successes):
         return _REPEATED
+    is_refusal = not may_have_run(key)
     if successes:
-        return _NOT_ALONE
-    return _UNCHECKED if repeats.is_cut_short else summary
+        return replace(summary, tone="open", tell=_CHECK_THE_OTHER) if is_refusal else _NOT_ALONE
+    if repeats.is_cut_short:
+        return _UNCHECKED
+    if repeats.is_partial:
+        return replace(summary, tone="open", title=summary.title if is_refusal else _DONE_AT_LEAST_ONCE)
+    return summary
 
 
 def _summarize_alone(key: Any) -> Summary:

@@ -90,7 +90,7 @@ def run(output: Output, options: Options) -> None:
         if search.is_cut_short:
             report.error = "the search ran out of time, so records may be missing; raise --time-limit"
         if search.reached < inf:
-            report.error = f"{report.error}; it has read those stored since {display.format_exact_time(search.reached)}"
+            report.error = f"{report.error}; it got back to about {display.format_exact_time(search.reached)}"
         if options["body"]:
             found = IdempotencyKey.objects.using(alias).filter(pk__in=[record.pk for record in report.records])
             rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
@@ -163,7 +163,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "response_size": record.response_size,
         "received": record.claimed_at.isoformat(),
         "same_request": [str(other.pk) for other in record.repeats.records if is_equal(record, other)],
-        "same_request_cut_short": record.repeats.radius not in (None, inf),
+        "same_request_cut_short": record.repeats.is_partial,
         "close_in_time": [str(other.pk) for other in record.repeats.records if not is_equal(record, other)],
         "close_in_time_cut_short": record.repeats.is_cut_short,
     }
@@ -211,8 +211,8 @@ def _fields(record: Any) -> Iterator[tuple[str, object]]:
         yield name, f"under the key {other.key}, {display.describe_gap(record, other)}: {answer}"
     if may_be_double(record, record.repeats.records):
         yield "note", display.NEW_KEY
-    if record.repeats.radius not in (None, inf):
-        yield "note", f"{display.describe_radius(record, record.repeats.radius)} Or raise --time-limit."
+    if record.repeats.is_partial:
+        yield "note", f"{display.describe_radius(record, record.repeats.radius)} Raise --time-limit."
     if record.operation is not None:
         yield "operation", record.operation
     for why in record.given_up:

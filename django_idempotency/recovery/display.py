@@ -251,13 +251,11 @@ def describe_radius(key: IdempotencyKey, radius: float) -> str:
         return _("The search for other requests ran out of time. Look at the payments.")
     received = key.claimed_at.timestamp()
     times = {"since": format_exact_time(received - radius), "until": format_exact_time(min(received + radius, time()))}
-    return (
-        _(
-            "Only the records that were stored from %(since)s to %(until)s were searched for other requests. "
-            "To search all, find the customer."
-        )
-        % times
+    text = _(
+        "The search for other requests has read only where the records of %(since)s to %(until)s are usually stored. "
+        "Some are stored elsewhere."
     )
+    return text % times
 
 
 def explain_refusal(reason: Refusal) -> str:

@@ -92,12 +92,11 @@ class Search:
             return found
         unread = [chunk for chunk in chunks.split_by_time(connections[self.alias]) if chunk.until <= self.before]
         for chunk in track(unread):
-            if len(found) == self.most and found[0].claimed_at.timestamp() > chunk.until:
-                break  # The others are older.
             sealed = read_in_time(self._select(self._with_key(chunk.records)), self.deadline)
             if sealed is None:
                 self.is_cut_short = True
-                self.reached = chunk.until
+                # The time of the first chunk can still grow, and a search that went on from it would skip that chunk.
+                self.reached = self.before if chunk is unread[0] else chunk.until
                 break
             found = self._latest([*found, *sealed])
         return found

@@ -5,6 +5,7 @@ That retry may be an equal request. With a new card token it is another one, and
 
 from __future__ import annotations
 
+import time
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable
@@ -31,7 +32,7 @@ CLOSE = timedelta(minutes=30)
 """Long enough for a customer who waits for a page, gives up, and fetches another card."""
 
 _MOST = 10  # A device may send the same request all day.
-_LEAST_CHUNKS = 2  # So a small table is read whole.
+_FEW_CHUNKS = 10  # A table with no more is read whole, however busy the server is.
 
 
 @dataclass
@@ -43,15 +44,20 @@ class Repeats:
     """How many seconds before and after the record were searched. None if it is of a kind that has no repeats."""
 
     @property
+    def is_partial(self) -> bool:
+        """Whether some chunks were not read. Any of them can have a record that fills a gap."""
+        return self.radius not in (None, inf)
+
+    @property
     def is_cut_short(self) -> bool:
-        """Whether a record that is close in time may be missing."""
+        """Whether not even the chunks of the time around the record were read."""
         return self.radius is not None and self.radius < CLOSE.total_seconds()
 
 
-def find_repeats(record: Any, deadline: float, *, only_close: bool = False) -> Repeats:
+def find_repeats(record: Any, deadline: float, *, enough_at: float = inf) -> Repeats:
     """Read outwards from the record until the deadline.
 
-    :param only_close: in a large table, stop when what is close in time has been read.
+    :param enough_at: an earlier deadline, which applies once the chunks that are close in time have been read.
     """
     if not _is_comparable(record, find_webhook_endpoints()):
         return Repeats()
@@ -67,15 +73,16 @@ def find_repeats(record: Any, deadline: float, *, only_close: bool = False) -> R
         return min(chunk.distance_to(received), chunk.distance_to(place))
 
     unread = sorted(chunks.split_by_time(connection), key=measure)
-    full_chunks = 0
+    if len(unread) <= _FEW_CHUNKS:
+        enough_at = inf
     while unread:
-        if only_close and full_chunks >= _LEAST_CHUNKS and measure(unread[0]) >= CLOSE.total_seconds():
+        if time.monotonic() > enough_at and measure(unread[0]) >= CLOSE.total_seconds():
             break
         sealed = read_in_time(_select(record, unread[0].records), deadline)
         if sealed is None:
             break
         found += sealed
-        full_chunks += unread.pop(0).is_full
+        del unread[0]
     radius = min((chunk.distance_to(received) for chunk in unread), default=inf)
     return Repeats(_choose(record, found), radius)
 

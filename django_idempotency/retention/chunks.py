@@ -56,7 +56,6 @@ class TimedChunk:
     records: Keys
     since: float = -inf
     until: float = inf
-    is_full: bool = False
 
     def distance_to(self, moment: float) -> float:
         return max(self.since - moment, moment - self.until, 0.0)
@@ -94,13 +93,12 @@ def _add_times(partition: Keys, size: int) -> Iterator[TimedChunk]:
     sealed_at = dict(_probe(partition, starts).values_list("block", "sealed_at"))
     at_end = partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))).aggregate(newest=Max("sealed_at"))
     bounds = [*map(sealed_at.get, starts), at_end["newest"]]
-    for start, chunk, (first, following) in zip(starts, _split(partition, size), pairwise(bounds), strict=True):
-        is_full = start + _BLOCKS <= size
+    for chunk, (first, following) in zip(_split(partition, size), pairwise(bounds), strict=True):
         if first is None or following is None:  # Those records were deleted or moved.
-            yield TimedChunk(chunk, is_full=is_full)
+            yield TimedChunk(chunk)
         else:
             since, until = sorted([first.timestamp(), following.timestamp()])
-            yield TimedChunk(chunk, since, until, is_full)
+            yield TimedChunk(chunk, since, until)
 
 
 def find_place(connection: BaseDatabaseWrapper, record: IdempotencyKey) -> float:

@@ -9,6 +9,7 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
+from django_idempotency.admin import finding_pages, key_pages
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import display, finding, repeats
 from django_idempotency.retention import chunks
@@ -32,6 +33,9 @@ def day(db, monkeypatch):
     if not store_for("default").partitioned:
         pytest.skip("needs partitions")
     monkeypatch.setattr(chunks, "_BLOCKS", 5)
+    monkeypatch.setattr(key_pages, "_SEARCH_FURTHER_FOR", 0)
+    for pages in (key_pages, finding_pages):
+        monkeypatch.setattr(pages, "PATIENCE", 600)
     with connection.cursor() as cursor:
         cursor.execute("TRUNCATE idempotency_key")  # This test chooses where the rows are.
     return BusyDay(ROWS)
@@ -73,24 +77,44 @@ def test_the_page_of_a_key_finds_both_neighbours_and_reads_a_fraction_of_the_tab
     scans = [query["sql"] for query in queries if "ctid >=" in query["sql"] and "ORDER BY" in query["sql"]]
     assert 0 < sum(map(rows_read, scans)) < ROWS / 8
 
-    since, until = re.search(r"stored from (.{19}) to (.{19})", text(page)).groups()
+    since, until = re.search(r"records of (.{19}) to (.{19})", text(page)).groups()
     assert since <= display.format_exact_time(key.claimed_at - repeats.CLOSE)
     assert display.format_exact_time(key.claimed_at + repeats.CLOSE) <= until
 
 
-def test_a_key_without_neighbours_is_done_once_although_not_all_was_read(day, support, alice):
-    (key,) = pay_during(day, alice, 0.3)
-    page = text(support.get(page_of(key)))
-    assert "Done once" in page
-    assert "Only the records" in page
+def test_a_twin_in_a_gap_among_older_records_is_missed_without_a_green_verdict(day, support, alice, monkeypatch):
+    place = day.fill_until(0.1)
+    twin = pay(alice, place + timedelta(hours=1, seconds=5))
+    key = pay(alice, day.fill_until(0.1 + 60 * MINUTE))
+    day.fill_until(1)
+    page = support.get(page_of(key))
+    assert page.context["verdict"].tone == "open"
+    assert "Done once" not in text(page)
+    assert "Some are stored elsewhere" in text(page)
+    assert page_of(twin) in list_keys(find(support, "", "alice"))
+
+    monkeypatch.setattr(key_pages, "_SEARCH_FURTHER_FOR", 600)
+    assert page_of(twin) in support.get(page_of(key)).content.decode()
+
+
+def test_the_latest_requests_of_a_customer_include_one_in_a_gap(day, support, alice, monkeypatch):
+    monkeypatch.setattr(finding_pages, "MOST_RESULTS", 1)
+    place = day.fill_until(0.1)
+    latest = pay(alice, place + timedelta(hours=17), stored_at=place)
+    pay_during(day, alice, 0.8, 0.9)
+    assert list_keys(find(support, "", "alice")) == [page_of(latest)]
 
 
 def test_a_key_whose_surroundings_were_not_all_read_gets_no_verdict(day, support, alice, allow_reads):
     (key,) = pay_during(day, alice, 0.3)
     allow_reads(2)
-    page = text(support.get(page_of(key)))
-    assert "Done once" not in page
-    assert "Only the records" in page
+    assert "other requests are not checked" in text(support.get(page_of(key)))
+
+
+def test_a_search_that_has_read_nothing_does_not_go_on(day, support, alice, allow_reads):
+    pay_during(day, alice, 1)
+    allow_reads(0)
+    assert find(support, "", "alice").context["further"] == ""
 
 
 def test_a_payment_that_a_sweeper_finished_hours_later_leads_to_the_one_sent_with_it(day, support, alice):
@@ -112,7 +136,7 @@ def test_two_payments_that_fill_gaps_among_older_records_lead_to_each_other(day,
 def test_an_equal_request_hours_away_is_left_to_show_which_reads_on(day, alice, capsys):
     first, second = pay_during(day, alice, 0.1, 0.9)
     IdempotencyKey.objects.filter(pk=second.pk).update(fingerprint=first.fingerprint)
-    call_command("idempotency", "show", str(first.pk))
+    call_command("idempotency", "show", str(first.pk), "--time-limit", "3000")
     assert "same request" in capsys.readouterr().out
 
 
@@ -121,7 +145,7 @@ def test_the_search_by_customer_finds_the_newest_first_and_goes_on_until_it_has_
     allow_reads(1)
     page = find(support, "", "alice")
     assert list_keys(page) == [page_of(payments[-1])]
-    reached = re.search(r"stored since (.{19})", text(page))[1]
+    reached = re.search(r"at about (.{19})", text(page))[1]
     assert display.format_exact_time(payments[-1].claimed_at - timedelta(minutes=30)) < reached
 
     found = list_keys(page)
@@ -130,13 +154,14 @@ def test_the_search_by_customer_finds_the_newest_first_and_goes_on_until_it_has_
         page = support.get(f"{LIST}find/{unescape(further[1])}")
         found += list_keys(page)
     assert found == [page_of(each) for each in reversed(payments)]
-    assert "has read all earlier records" in text(page)
+    assert "has read all remaining records" in text(page)
+    assert "no other row" not in text(page)
 
 
 def test_show_finds_the_newest_first_and_says_how_far_back_it_got(day, alice, allow_reads, capsys):
     _old, new = pay_during(day, alice, 0.1, 1)
     allow_reads(2)
-    with pytest.raises(CommandError, match="stored since"):
+    with pytest.raises(CommandError, match="back to about"):
         call_command("idempotency", "show", "--customer", "alice")
     assert re.findall(r"default: (.+) sealed", capsys.readouterr().out) == [str(new.pk)]
 

@@ -101,7 +101,9 @@ def test_a_new_key_after_a_decline_needs_no_refund_and_the_customer_is_not_told_
 def test_a_customer_whose_second_card_has_paid_is_not_told_to_try_again(support, alice):
     declined = answered(alice, key="first card", status=402)
     answered(alice, key="second card")
-    assert "To try again" not in text(support.get(page_of(declined)))
+    page = text(support.get(page_of(declined)))
+    assert "Declined" in page
+    assert "To try again" not in page
 
 
 def test_an_unfinished_repeat_is_found_and_still_asks_for_its_decision(support, alice):
