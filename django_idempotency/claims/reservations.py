@@ -19,6 +19,7 @@ from hashlib import sha256
 from uuid import UUID
 
 from ..conf import current
+from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.ages import claims_by_id
 from .slots import Slot, find_slots, take_slot
@@ -33,7 +34,8 @@ _MOST_OPERATIONS = 4
 class Note(Enum):
     """What else must wait for an operation that its action has left unfinished. A note is stored as a slot."""
 
-    CHANGED = "changed"  # The row has changed, but not its version. No tag shows whether its client has seen that.
+    CHANGED = "changed"  # The version must rise when the operation finishes.
+    UNSEEN = "unseen"  # The row may have changed under its version. No tag shows whether its client has seen that.
     WROTE_FIRST = "wrote"  # The action wrote before the operation, and would write again before it is refused.
     SUCCEEDED = "succeeded"  # The action has succeeded without the operation, which may be its mail.
 
@@ -68,6 +70,9 @@ class Reservation:
     def with_note(self, note: Note, record_ids: Collection[UUID]) -> set[UUID]:
         return {record_id for record_id in record_ids if self.note(note, record_id).is_held()}
 
+    def release_notes(self, record_id: UUID) -> list[Note]:
+        return [note for note in Note if self.note(note, record_id).release()]
+
     def take_for_operation(self, record_id: UUID, *, beside: Collection[UUID]) -> bool:
         """Call this before the operation's first record. Return False if a rival has the row.
 
@@ -77,6 +82,7 @@ class Reservation:
         for slot, is_marked in self._find_operation_slots():
             if slot.token == record_id or not (is_marked or _is_unfinished(slot)):
                 slot.release()
+                self.release_notes(slot.token)
             elif slot.token in beside:
                 of_same_action.add(slot.name)
         for_version, *for_row = self._name_operation_slots()
@@ -116,15 +122,15 @@ class Reservation:
         return self.alias if self.alias in with_keys else with_keys[0]
 
 
-def name_operations(record_ids: Collection[UUID]) -> Iterator[tuple[UUID, str | None]]:
+def find_claims(record_ids: Collection[UUID]) -> Iterator[IdempotencyKey]:
     for alias in current().DATABASES:
-        yield from claims_by_id(alias, record_ids).values_list("pk", "operation")
+        yield from claims_by_id(alias, record_ids).only("operation", "held_reason")
 
 
 def refuse_for(record_ids: Collection[UUID], refusal: type[Exception]) -> None:
     """Raise ``refusal`` if there are such unfinished operations, and log them."""
     if record_ids:
-        names = ", ".join(f"{name} ({record_id})" for record_id, name in name_operations(record_ids))
+        names = ", ".join(f"{claim.operation} ({claim.pk})" for claim in find_claims(record_ids))
         logging.getLogger("django_idempotency").warning("If-Match is refused while this is unfinished: %s", names)
         raise refusal
 

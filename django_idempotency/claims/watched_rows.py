@@ -70,7 +70,7 @@ class WatchedRow:
     def spend(self, version: int | None) -> None:
         self._spent.add(version)
 
-    def find_outdated_version(self) -> int | None:
+    def find_outdated_version(self, *, even_unchanged: bool = True) -> int | None:
         """Return the version of the row if it has to rise."""
         if not self._contents and not self._spent:
             return None
@@ -78,7 +78,7 @@ class WatchedRow:
         if version is None:
             return None
         has_changed = self._contents.get(version, content) != content
-        return version if has_changed or version in self._spent else None
+        return version if has_changed or (even_unchanged and version in self._spent) else None
 
     def raise_if_changed(self) -> bool:
         """Return whether the version had to be raised."""

@@ -62,9 +62,10 @@ class RunningAction:
                     self._raise_version(has_succeeded=False)
                 raise
             has_succeeded = response.status_code < 400
+            is_pending = response.status_code == 202 or isinstance(self._claim, PhasedClaim)
             if isinstance(self._claim, PhasedClaim) and self._claim.sealed:
                 has_succeeded = self._claim.sealed.status < 400  # The client gets that response instead.
-            self._raise_version(has_succeeded=has_succeeded)
+            self._raise_version(has_succeeded=has_succeeded, is_pending=is_pending)
         if self.needs_check and has_succeeded and getattr(self._view, "detail", False):
             self._warn_of_unchecked_tag()
         return response
@@ -130,7 +131,7 @@ class RunningAction:
             action_row.set(self._row)
         return self._row
 
-    def _raise_version(self, *, has_succeeded: bool) -> None:
+    def _raise_version(self, *, has_succeeded: bool, is_pending: bool = False) -> None:
         if self._row is None:
             return
         connection = connections[self._row.reservation.alias]
@@ -138,7 +139,7 @@ class RunningAction:
             return
         if self.version and has_succeeded:
             self.version.finish_action()
-        if self._row.end(has_succeeded=has_succeeded):  # The response must show the new version.
+        if self._row.end(has_succeeded=has_succeeded and not is_pending):  # The response must show the new version.
             with transaction.atomic(using=connection.alias), suppress(ObjectDoesNotExist):
                 self.version = self._lock()
                 # An on_commit hook may still save the instance, and django-concurrency refuses an older version.

@@ -10,7 +10,7 @@ from uuid import UUID
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
-from ..claims.reservations import Note, Reservation, refuse_for
+from ..claims.reservations import Note, Reservation, find_claims, refuse_for
 from ..claims.slots import Slot
 from .etags import PreconditionFailed
 
@@ -106,7 +106,8 @@ class LockedVersion:
         if any(operations.values()):
             raise PreconditionFailed
         rivals = operations.keys() - self.reservation.with_note(Note.SUCCEEDED, operations)
-        refuse_for(self.reservation.with_note(Note.CHANGED, rivals), PreconditionFailed)
+        killed = {claim.pk for claim in find_claims(rivals) if claim.held_reason is None}  # It could leave no note.
+        refuse_for(killed | self.reservation.with_note(Note.UNSEEN, rivals), PreconditionFailed)
         slot = self.reservation.take_for_action()
         if slot is None:
             raise PreconditionFailed

@@ -11,7 +11,7 @@ from uuid import uuid4
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, UnreadablePostError
 
-from ..claims.claiming import KeyedRequest, has_record, refuse_outage
+from ..claims.claiming import KeyedRequest, refuse_outage
 from ..core.errors import (
     AnonymousScope,
     IdempotencyError,
@@ -183,8 +183,7 @@ def _find_former_principal(plan: Plan, reader: Reader, key: str, principal: str 
     read_again = partial(call_and_rewind, request, view_request, reader.read_principal, plan.policy)
     if hasattr(getattr(request, "session", None), GUEST_NAME):
         reader.is_guest = True
-        former = find_former_principal(request, plan, key, read_again)
-        return former or (_find_application(plan, reader, key) if principal else None)
+        return find_former_principal(request, plan, key, read_again)
     may_name_tokens = plan.policy.scope not in (None, by_user) or reader.has_scope_hook()
     if not may_name_tokens or would_authenticate(view_request, "auth"):
         return None
@@ -192,14 +191,6 @@ def _find_former_principal(plan: Plan, reader: Reader, key: str, principal: str 
         from ..compat.records.login_tokens import find_principal_of_token
 
         return find_principal_of_token(plan, key, principal, read_again)
-    return None
-
-
-def _find_application(plan: Plan, reader: Reader, key: str) -> str | None:
-    """Return the caller's OAuth application if ``key`` has a record under it, from before the caller had a session."""
-    application = name_application(reader.view_request) if _names_partners(plan, reader) else None
-    if application and has_record(plan.policy, build_scope(application, plan.endpoint), key):
-        return application
     return None
 
 

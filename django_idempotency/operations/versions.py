@@ -17,7 +17,7 @@ from uuid import UUID
 from django.db import Error as DatabaseFailure
 
 from ..claims.phased import PhasedClaim
-from ..claims.reservations import LONGEST_OPERATION, Note, Reservation, name_operations, refuse_for
+from ..claims.reservations import LONGEST_OPERATION, Note, Reservation, find_claims, refuse_for
 from ..claims.watched_rows import WatchedRow
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
@@ -36,6 +36,7 @@ class ActionRow(WatchedRow):
         self._refusal: type[Exception] | None = None
         self._rivals: set[UUID] = set()
         self._others: set[UUID] = set()
+        self._first: UUID | None = None
         self._unfinished: set[UUID] = set()
         self._finished: dict[UUID, Reservation] = {}
 
@@ -57,9 +58,8 @@ class ActionRow(WatchedRow):
             return
         # Even if a sweeper has finished the other operation since the check: the tag is outdated then.
         refuse_for(self._rivals - {record_id}, self._refusal)
-        if not (self._finished or self._unfinished):  # An action may have called its unfinished payment a success.
-            same = {other for other, its_name in name_operations(self._others) if its_name == name}
-            refuse_for(same - {record_id}, self._refusal)
+        if self._first is None:  # An action may have called its unfinished payment a success.
+            refuse_for({claim.pk for claim in find_claims(self._others) if claim.operation == name}, self._refusal)
         self._release()
         if not self.reservation.take_for_operation(record_id, beside=self._unfinished | self._others):
             raise self._refusal
@@ -74,8 +74,9 @@ class ActionRow(WatchedRow):
             must_rise = _finish(claim, reservation, status)
 
         # A view in PHASED mode is refused before it writes, whatever it did before.
-        wrote_first = self.has_written and self._refusal is not None and is_of_function(claim.row.scope)
+        wrote_first = self.has_written and not self._first and self._refusal and is_of_function(claim.row.scope)
         self.has_written = True
+        self._first = self._first or record_id
         self._rivals.discard(record_id)
         try:
             yield before_seal
@@ -96,9 +97,9 @@ class ActionRow(WatchedRow):
         has_raised = False
         if self._unfinished:
             _leave_to_finisher(self, min(self._unfinished))
-            if has_succeeded and self._refusal is not None:
-                for record_id in self._unfinished:
-                    self.reservation.note(Note.SUCCEEDED, record_id).take(LONGEST_OPERATION)
+            # After another operation, it could be the payment that a repeated action would reach unchecked.
+            if has_succeeded and self._refusal and self._first and self._unfinished == {self._first}:
+                self.reservation.note(Note.SUCCEEDED, self._first).take(LONGEST_OPERATION)
         else:
             has_raised = self.raise_if_changed()
         self._release()
@@ -129,6 +130,8 @@ def raising_version(claim: PhasedClaim, progress: Progress | None) -> Iterator[B
         yield lambda _status: None
         return
     reservation = Reservation(**progress.terms[RESERVATION])
+    if claim.taken_over and claim.taken_over.held_reason is None:  # Its worker was killed.
+        reservation.note(Note.UNSEEN, claim.row.id).take(LONGEST_OPERATION)
     row = action_row.get()
     if row is not None and row.reservation.row == reservation.row:
         with row.running(claim, reservation) as before_seal:
@@ -154,12 +157,14 @@ def raising_version(claim: PhasedClaim, progress: Progress | None) -> Iterator[B
 def _leave_to_finisher(watched: WatchedRow, record_id: UUID) -> None:
     if watched.find_outdated_version() is not None:
         watched.reservation.note(Note.CHANGED, record_id).take(LONGEST_OPERATION)
+    if watched.find_outdated_version(even_unchanged=False) is not None:
+        watched.reservation.note(Note.UNSEEN, record_id).take(LONGEST_OPERATION)
 
 
 def _finish(claim: PhasedClaim, reservation: Reservation, status: int) -> bool:
     """Return whether the version must rise, even if this run has not changed the row."""
     was_reserved = reservation.mark_finished(claim.row.id)
-    notes = [note for note in Note if claim.taken_over and reservation.note(note, claim.row.id).release()]
+    notes = reservation.release_notes(claim.row.id) if claim.taken_over else []
     return Note.CHANGED in notes or (was_reserved and status < 400)
 
 

@@ -95,25 +95,10 @@ def follows_a_success_with_an_unfinished_operation(difference):
     return difference.is_now_accepted and has_succeeded and starts_another and not pays_again
 
 
-def follows_the_insert_of_another_child(difference):
-    olds, news = difference.olds, difference.news
-    return (
-        difference.program.model == "inherited"
-        and difference.is_now_accepted
-        and any(
-            "another order" in difference.steps(number)
-            and olds[number].version > olds[number - 1].version
-            and (news[number].version, news[number].order) == (news[number - 1].version, news[number - 1].order)
-            for number in range(1, difference.number)
-        )
-    )
-
-
 CORRECTED = {
     "a version in a nested serializer serves the next request": sends_a_nested_version,
     "an on_commit hook can save the instance": saves_in_a_hook,
     "412 while an unfinished operation has changed the row": follows_a_change_without_a_version,
     "412 before an action writes again beside an unfinished operation": follows_a_write_before_once,
     "the unfinished operation of a success lets another begin": follows_a_success_with_an_unfinished_operation,
-    "the insert of another child keeps the tag": follows_the_insert_of_another_child,
 }

@@ -22,13 +22,16 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
+from tests.integration.recovery.test_properties import run_and_kill
 from tests.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
+from tests.support.order_programs import Action, Payment
 from tests.support.versioned import concurrency_fields, make_model, serializer_of, serve_model
 
 from .test_precondition_actions import action_that, model, stored
+from .test_precondition_payments import shop
 
-__all__ = ["committed", "make_model", "model", "own_flush", "serve_model"]
+__all__ = ["committed", "make_model", "model", "own_flush", "serve_model", "shop"]
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("no_operations")]
 
@@ -45,8 +48,8 @@ def named(name, change):
 
 
 def declare_once(name, call):
-    @once(key="{key}", name=f"tests.{name}")
-    @operation(f"tests.{name}", downstream_takes_keys=True)
+    @once(key="{key}")
+    @operation(f"tests.once.{name}", downstream_takes_keys=True)
     def run(op, *, key):
         return op.finish(partial(str, op.call(name, call)))
 
@@ -155,6 +158,44 @@ def test_a_second_click_adds_no_row_while_the_operation_of_the_first_is_unfinish
     assert (payments.count(), send("patch", "1").status_code) == (1, 200)
     recover_operations()
     assert not IdempotencyKey.objects.filter(state="in_flight").exists()
+
+
+@without_keys
+@pytest.mark.parametrize("status", [200, 202])
+def test_a_second_click_pays_nothing_after_an_action_has_hidden_a_time_out(model, serve_model, status):
+    charge = Mock(side_effect=TimeoutError)
+    quote, pay = declare_once("quote", Mock(return_value=5)), declare_once("pay", charge)
+
+    def accept(view, order):
+        quote(key=order.version)
+        with suppress(OutcomeUnknown):
+            pay(key=order.version)
+        return Response(status=status)
+
+    send = serve_model(model, ship=action_that(accept))
+    statuses = [send("post", "1/ship", if_match=send("get", "1")["ETag"]).status_code for _ in range(2)]
+    assert (statuses, charge.call_count) == ([status, 412], 1)
+
+
+@without_keys
+def test_an_action_whose_second_operation_timed_out_can_be_repeated(model, serve_model):
+    quote = declare_once("quote", Mock(return_value=5))
+    pay = declare_once("pay", Mock(side_effect=[TimeoutError, "paid"]))
+    quote_and_pay = answer_503_if_unknown(lambda *_: [quote(key="order"), pay(key="order")])
+    post = partial(serve_model(model, ship=action_that(quote_and_pay)), "post", "1/ship", if_match='"1"')
+    assert post().status_code == 503
+    let_time_pass("default", timedelta(hours=1))
+    assert post().status_code == 201
+
+
+@pytest.mark.parametrize("is_swept", [False, True])
+def test_the_first_phase_of_a_killed_worker_is_not_overwritten_with_the_tag_from_before(shop, is_swept):
+    pay = Action((Payment("update rows", "times out", "related row"), "show"), "PHASED")
+    run_and_kill(lambda: shop.send("a", pay, 1), "before_call", "default")
+    shop.let_time_pass()
+    if is_swept:
+        shop.sweep()  # It meets the time-out.
+    assert (shop.send("b", Action(), 1)[0], shop.read_order()) == (412, (1, ("old", "a pending")))
 
 
 @without_keys

@@ -162,15 +162,17 @@ class TestClientCredentialsBesideGuests:
         assert post().status_code == post(credentials=credentials, session=start_session()).status_code == 201
         assert "client credentials" not in caplog.text
 
-    @pytest.mark.parametrize("gets_session", [False, True])
-    def test_a_partner_gets_a_replay_from_a_view_that_overrides_allow_anonymous(
-        self, serve, credentials, settings, gets_session
-    ):
+    def test_a_partner_gets_a_replay_from_a_view_that_overrides_allow_anonymous(self, serve, credentials, settings):
         settings.IDEMPOTENCY = run_recipe("scopes.md", "ALLOW_ANONYMOUS").IDEMPOTENCY
         post = serve(allow_anonymous=False)
         first = post(credentials=credentials)
-        retry = post(credentials=credentials, session=gets_session and start_session())
+        retry = post(credentials=credentials)
         assert (retry.status_code, retry.json(), Group.objects.count()) == (201, first.json(), 1)
+
+    def test_a_guest_with_a_session_never_gets_the_answer_of_one_without(self, serve, credentials):
+        post = serve()
+        first, second = post(credentials=credentials), post(credentials=credentials, session=start_session())
+        assert first.json() != second.json()
 
     def test_guests_with_sessions_behind_one_application_stay_different_callers(self, serve, credentials):
         post = serve()
