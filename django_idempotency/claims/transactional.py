@@ -15,7 +15,8 @@ import traceback
 from functools import partial
 from typing import Any, NoReturn
 
-from django.db import Error as DatabaseFailure, connections
+from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.db.transaction import TransactionManagementError
 
 from ..core.errors import (
     BrokenTransaction,
@@ -34,7 +35,7 @@ from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
 from ..notices import warn_once
 from ..storage import store_for
-from ..storage.errors import error_class
+from ..storage.errors import error_class, sqlstate
 from ..storage.standbys import require_replicated
 from ..storage.transaction_state import has_lost_connection, is_begun, require_commit
 from .blocks import Block
@@ -57,6 +58,16 @@ _DURABLE_BLOCK = (
     "%s cannot use atomic(durable=True): with a key, it runs in a transaction that also records its result. Remove "
     "durable=True, and use transaction.on_commit() for what must follow the commit. If a part must commit by itself, "
     "make it a phase of an operation (mode=PHASED)."
+)
+
+_QUERY_AFTER_ERROR = (
+    "%s has sent a query after one that failed. With a key, it runs in a transaction, which that failure has broken. "
+    "Put the failing query into `with transaction.atomic():`, and catch its error outside that block."
+)
+
+_DEFERRED_CONSTRAINT = (
+    "%s has violated a deferred constraint, as Django's foreign keys are. With a key, that is checked at the COMMIT "
+    "after the view. To catch it in the view, end your atomic() block with connection.check_constraints()."
 )
 
 
@@ -178,6 +189,8 @@ class TransactionalClaim(Claim):
             run_dropped_hooks(hooks.get(self.store.alias, []))
             return
         if is_rolled_back(error):  # by a deferred constraint or a trigger of the project
+            if isinstance(error, IntegrityError):
+                self._warn(_DEFERRED_CONSTRAINT)
             self._abandon(error)
             raise error
         if record is not None:
@@ -195,7 +208,7 @@ class TransactionalClaim(Claim):
     def undo(self, error: BaseException | None = None) -> None:
         super().undo(error)
         self.has_undone_exception |= error is not None
-        self._explain_durable_block(error)
+        self._explain(error)
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
         self.guards.patches.is_ending = True  # The cursors of the view end with its writes.
@@ -212,13 +225,17 @@ class TransactionalClaim(Claim):
         if self.block.connection.connection is not driver and not self.health.closed_by_view:
             self.health.connection_lost = True
 
-    def _explain_durable_block(self, error: BaseException | None) -> None:
-        """Add the cause to Django's error, and log it too, because an exception handler may hide the error."""
-        if error is None or not db.is_nested_durable_error(error):
-            return
+    def _explain(self, error: BaseException | None) -> None:
+        """Log the way out of an error that the key's transaction causes. An exception handler may hide the error."""
+        if error is not None and db.is_nested_durable_error(error):
+            error.args = (f"{error} {_DURABLE_BLOCK % endpoint_of(self.row.scope)}",)
+            self._warn(_DURABLE_BLOCK)
+        elif _follows_failed_query(error):
+            self._warn(_QUERY_AFTER_ERROR)
+
+    def _warn(self, template: str) -> None:
         endpoint = endpoint_of(self.row.scope)
-        error.args = (f"{error} {_DURABLE_BLOCK % endpoint}",)
-        self.after_end.append(partial(warn_once, endpoint, _DURABLE_BLOCK, endpoint))
+        self.after_end.append(partial(warn_once, endpoint, template, endpoint))
 
     def _update_health(self) -> None:
         for block in self.transactions.blocks.values():
@@ -240,7 +257,7 @@ class TransactionalClaim(Claim):
         :raises TransactionConflict: ``error`` left the view, and a retry can succeed.
         """
         hit_failpoint("before_release")
-        self._explain_durable_block(error)
+        self._explain(error)
         if self.is_raw_driver_error(error):
             db.set_errors(self.connection, True)
         if error is not None:
@@ -343,3 +360,10 @@ class TransactionalClaim(Claim):
         vendor = self.block.connection.vendor
         asked = [each for each in used if each.vendor == vendor and not cannot_commit(each)]
         return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
+
+
+def _follows_failed_query(error: BaseException | None) -> bool:
+    """Django refuses such a query after a failed write of the ORM, and PostgreSQL after any failure."""
+    if isinstance(error, TransactionManagementError):
+        return isinstance(error.__cause__, DatabaseFailure)
+    return isinstance(error, DatabaseFailure) and sqlstate(error) == "25P02"

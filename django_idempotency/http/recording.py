@@ -29,6 +29,7 @@ from .responses import discard
 from .special_cases.forms import find_form_errors
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
+from .special_cases.streams import capture_stream
 
 _EXCEPTION_STATUSES = {
     Http404: 404,
@@ -77,7 +78,7 @@ def render_and_classify(
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
             session.save_with_effect()
-        recorded = plan.capture(represent(final) if represent else final, plan.policy)
+        recorded = _capture(plan, represent(final) if represent else final, claim)
         warn_if_secret(plan.endpoint, recorded, claim)
         if view_statuses and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
@@ -91,6 +92,12 @@ def render_and_classify(
     if exception is None and any(have_errors):
         judged_as = 400
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
+
+
+def _capture(plan: Plan, response: HttpResponseBase, claim: Claim) -> RecordedResponse:
+    if response.streaming:
+        return capture_stream(plan, response, claim)
+    return plan.capture(response, plan.policy)
 
 
 def _render_with_middleware(request: HttpRequest, response: Any) -> Any:

@@ -1,0 +1,58 @@
+"""Say what a key has changed for a streamed response, which is read before the commit to record it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from time import monotonic
+from typing import Any
+
+from django.db import Error as DatabaseFailure
+
+from ...claims.claim import Claim
+from ...core.states import RecordedResponse
+from ...notices import warn_once
+from ...storage.errors import sqlstate
+from ..plan import Plan
+
+_SLOW = 2.0  # seconds
+_NO_SUCH_CURSOR = "34000"
+
+_WAY_OUT = "With max_response_bytes=0, only its first chunk is read before the commit, and a retry gets 410."
+_HELD_BACK = f"%s streams its response. With a key, nothing is sent until the stream is recorded. {_WAY_OUT}"
+_FAILED = f"The stream of %s has failed while it was recorded for its key, so the view is rolled back. {_WAY_OUT}"
+_CURSOR_ENDED = (
+    "The stream of %s has lost its cursor at the commit of its key. Read the rows without iterator(), or raise "
+    "max_response_bytes above the size of the response."
+)
+
+
+def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
+    """Return what a retry will receive, and log what the client of this request will miss."""
+    if response.is_async:  # It is not read.
+        return plan.capture(response, plan.policy)
+
+    def warn(template: str) -> None:
+        if plan.policy.max_response_bytes:  # Otherwise the project has followed the advice.
+            claim.after_end.append(partial(warn_once, plan.endpoint, template, plan.endpoint))
+
+    began = monotonic()
+    try:
+        recorded = plan.capture(response, plan.policy)
+    except Exception:
+        warn(_FAILED)
+        raise
+    if response.get("Content-Type", "").startswith("text/event-stream") or monotonic() - began > _SLOW:
+        warn(_HELD_BACK)
+    if recorded.body is None:
+        response.streaming_content = _watch_rest(plan.endpoint, response.streaming_content)
+    return recorded
+
+
+def _watch_rest(endpoint: str, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    try:
+        yield from chunks
+    except DatabaseFailure as error:
+        if sqlstate(error) == _NO_SUCH_CURSOR:
+            warn_once(endpoint, _CURSOR_ENDED, endpoint)
+        raise
