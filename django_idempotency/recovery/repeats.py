@@ -32,7 +32,6 @@ CLOSE = timedelta(minutes=30)
 """Long enough for a customer who waits for a page, gives up, and fetches another card."""
 
 _MOST = 10  # A device may send the same request all day.
-_FEW_CHUNKS = 10  # A table with no more is read whole, however busy the server is.
 
 
 @dataclass
@@ -73,7 +72,7 @@ def find_repeats(record: Any, deadline: float, *, enough_at: float = inf) -> Rep
         return min(chunk.distance_to(received), chunk.distance_to(place))
 
     unread = sorted(chunks.split_by_time(connection), key=measure)
-    if len(unread) <= _FEW_CHUNKS:
+    if sum(chunk.fullness for chunk in unread) <= 1:  # A small table is read whole, however busy the server is.
         enough_at = inf
     while unread:
         if time.monotonic() > enough_at and measure(unread[0]) >= CLOSE.total_seconds():

@@ -56,6 +56,8 @@ class TimedChunk:
     records: Keys
     since: float = -inf
     until: float = inf
+    fullness: float = 1.0
+    """From 0 to 1. The last chunk of a partition has only the blocks that are left."""
 
     def distance_to(self, moment: float) -> float:
         return max(self.since - moment, moment - self.until, 0.0)
@@ -93,12 +95,13 @@ def _add_times(partition: Keys, size: int) -> Iterator[TimedChunk]:
     sealed_at = dict(_probe(partition, starts).values_list("block", "sealed_at"))
     at_end = partition.filter(_block(">=", max(size - _LATEST_BLOCKS, 0))).aggregate(newest=Max("sealed_at"))
     bounds = [*map(sealed_at.get, starts), at_end["newest"]]
-    for chunk, (first, following) in zip(_split(partition, size), pairwise(bounds), strict=True):
+    for start, chunk, (first, following) in zip(starts, _split(partition, size), pairwise(bounds), strict=True):
+        fullness = min((size - start) / _BLOCKS, 1.0)
         if first is None or following is None:  # Those records were deleted or moved.
-            yield TimedChunk(chunk)
+            yield TimedChunk(chunk, fullness=fullness)
         else:
             since, until = sorted([first.timestamp(), following.timestamp()])
-            yield TimedChunk(chunk, since, until)
+            yield TimedChunk(chunk, since, until, fullness)
 
 
 def find_place(connection: BaseDatabaseWrapper, record: IdempotencyKey) -> float:
