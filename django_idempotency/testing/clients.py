@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import Any
 from uuid import uuid4
 
+from asgiref.sync import sync_to_async
 from django import test
 from rest_framework import test as rest_framework_test
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS
+from ..internals.django.testing import as_blocks_of_test_case, find_blocks_of_test
 from ..keys import name_in_meta
 
 
@@ -19,7 +21,8 @@ class Client(test.Client):
     def request(self, **environ: Any) -> Any:
         if environ.get("REQUEST_METHOD") in UNSAFE_METHODS:
             environ = add_key_to_environ({**self.defaults, **environ})
-        return super().request(**environ)
+        with as_blocks_of_test_case(find_blocks_of_test()):
+            return super().request(**environ)
 
 
 class AsyncClient(test.AsyncClient):
@@ -28,7 +31,8 @@ class AsyncClient(test.AsyncClient):
     async def request(self, **scope: Any) -> Any:
         if scope.get("method") in UNSAFE_METHODS:
             scope = add_key_to_scope(scope)
-        return await super().request(**scope)
+        with as_blocks_of_test_case(await sync_to_async(find_blocks_of_test)()):
+            return await super().request(**scope)
 
 
 class APIClient(Client, rest_framework_test.APIClient):

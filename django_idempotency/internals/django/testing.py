@@ -1,10 +1,14 @@
 """Whether a project's tests are running, the transaction around each, and the requests of their clients."""
 
 import sys
+from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any
 
 from django.db import connections, transaction
+
+from ...core.contexts import contextmanager
+from .db import find_blocks
 
 
 def within_test_environment() -> bool:
@@ -18,6 +22,23 @@ def atomic_of_test_case(alias: str) -> transaction.Atomic:
     block: Any = transaction.atomic(using=alias)
     block._from_testcase = True
     return block  # type: ignore[no-any-return]
+
+
+def find_blocks_of_test() -> list[Any]:
+    """Before a request of a test client, each open ``atomic()`` block is the test's own."""
+    return [block for connection in connections.all(initialized_only=True) for block in find_blocks(connection)]
+
+
+@contextmanager
+def as_blocks_of_test_case(blocks: list[Any]) -> Iterator[None]:
+    """Let a protected view run inside these blocks, as it does inside those of a ``TestCase``."""
+    for block in blocks:
+        block._from_testcase = True
+    try:
+        yield
+    finally:
+        for block in blocks:
+            block._from_testcase = False
 
 
 def is_capturing_queries() -> bool:

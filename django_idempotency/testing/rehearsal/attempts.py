@@ -9,6 +9,7 @@ from typing import Any
 from django.urls import Resolver404, ResolverMatch
 
 from ...conf import current
+from ...core.errors import InvalidSignature
 from ...core.request_outcomes import RequestOutcome
 from ...core.scope import endpoint_name
 from ...discovery.views import inspect_view, omission_of
@@ -42,6 +43,10 @@ class Attempt:
     """What this package has said about its failure."""
     writes: Writes = field(default_factory=Writes)
     has_raised: bool = False
+    has_added_key: bool = False
+    """If not, the test gets what it gets without a rehearsal."""
+    minds_transaction: bool = False
+    """Whether the view has raised an error that only occurs inside a transaction."""
 
     def add_outcome(self, endpoint: str, outcome: RequestOutcome) -> None:
         # The @once functions that the view calls are counted too, under names without a method.
@@ -58,6 +63,19 @@ class Attempt:
     @property
     def has_failed(self) -> bool:
         return self.error is not None or self.response.status_code >= 500
+
+    @property
+    def has_failed_by_key(self) -> bool:
+        """Tests also provoke errors on purpose. A request without a key would tell, but mocks would count it."""
+        has_sign = bool(self.cause) or self.minds_transaction or RequestOutcome.UNAVAILABLE in self.outcomes
+        return self.has_failed and has_sign
+
+    @property
+    def is_refused_by_key(self) -> bool:
+        if RequestOutcome.REFUSED not in self.outcomes:
+            return False
+        # A wrong signature is refused without a key too.
+        return InvalidSignature.title.encode() not in getattr(self.response, "content", b"")
 
     def describe(self) -> str:
         """Return the status or the class of the error. Bodies and messages may hold secrets."""
@@ -98,9 +116,11 @@ class Attempt:
 
 
 def explain_undone_writes(first: Attempt) -> str | None:
-    """Return a warning if the key has rolled back what a view wrote before it refused the request."""
+    """Return a warning if the key has rolled back what a view wrote before its error response."""
     match = first.find_match()
-    if first.has_failed or match is None:
+    if first.has_failed_by_key or first.error or match is None:
+        return None
+    if first.response.exc_info:  # A crash, which the client has not raised.
         return None
     has_raised = first.has_raised or getattr(first.response, "exception", False)
     undone = first.writes.describe_undone(match.func, has_raised=has_raised)
@@ -119,13 +139,13 @@ def judge_first(first: Attempt) -> tuple[Result, str] | None:  # noqa: PLR0911 -
     """Return the result if the first attempt decides it, or None if the request must be sent again."""
     if first.describe() == "405" or first.is_excluded():
         return Result.HARMLESS, ""
-    if RequestOutcome.REFUSED in first.outcomes:
+    if first.has_added_key and first.is_refused_by_key:
         return Result.REFUSED, f"{first.describe()} with a key"
     if RequestOutcome.MISSING_KEY in first.outcomes:
         return Result.NOT_TRIED, f"it does not read its key from the {current().HEADER} header"
-    if first.has_failed and (first.has_claimed or first.cause or RequestOutcome.UNAVAILABLE in first.outcomes):
+    if first.has_added_key and first.has_failed_by_key:
         return Result.FAILED, f"{first.describe()} with a key: {first.cause}".removesuffix(": ")
-    if first.has_claimed and RequestOutcome.RELEASED not in first.outcomes:
+    if first.has_claimed and not first.has_failed and RequestOutcome.RELEASED not in first.outcomes:
         return None
     if first.has_failed or first.response.status_code >= 400 or RequestOutcome.RELEASED in first.outcomes:
         return Result.NOT_TRIED, "no request succeeded"

@@ -13,7 +13,7 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
-from django.db import connections
+from django.db import InternalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
@@ -31,14 +31,17 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("idempotency_rehearsal"
 
 _RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
 
+_EARLY_TASK = " is queued before the COMMIT "
+
 _on_commit = BaseDatabaseWrapper.on_commit
+_public_on_commit = transaction.on_commit
 
 
 def start_observing() -> None:
     counted.connect(_note_outcome)
     noticed.connect(_note_warning)
     got_request_exception.connect(_note_exception)
-    logging.getLogger("django_idempotency").addFilter(_note_logged_error)
+    logging.getLogger("django_idempotency").addFilter(_note_log_record)
     connection_created.connect(_watch_connection)
     for connection in connections.all(initialized_only=True):
         _watch_connection(connection)
@@ -64,6 +67,8 @@ def _note_outcome(endpoint: str, outcome: RequestOutcome, **_: Any) -> None:
 
 
 def _note_warning(endpoint: str, message: str, **_: Any) -> None:
+    if _EARLY_TASK in message and transaction.on_commit is not _public_on_commit:
+        return  # The test has mocked on_commit(), so that hooks run at once.
     if within_test_environment():
         add_finding(Finding(endpoint, Result.WARNED, message))
 
@@ -76,6 +81,15 @@ def _note_exception(request: Any, **_: Any) -> None:
     error = sys.exc_info()[1]
     if isinstance(error, ImproperlyConfigured) and _is_ours(error):  # The messages of others may hold secrets.
         attempt.cause = str(error)
+    attempt.minds_transaction = _minds_transaction(error)
+
+
+def _minds_transaction(error: BaseException | None) -> bool:
+    """PostgreSQL raises ``InternalError`` for a statement that the state of its transaction forbids."""
+    if isinstance(error, transaction.TransactionManagementError | InternalError):
+        return True
+    # By now, the way out has been added to Django's message about a durable block.
+    return type(error) is RuntimeError and "atomic(durable=True)" in str(error)
 
 
 def _is_ours(error: BaseException) -> bool:
@@ -83,11 +97,14 @@ def _is_ours(error: BaseException) -> bool:
     return Path(raised_in).is_relative_to(Path(__file__).parents[2])
 
 
-def _note_logged_error(record: logging.LogRecord) -> bool:
+def _note_log_record(record: logging.LogRecord) -> bool:
     attempt = current_attempt.get()
-    if attempt is not None and record.levelno >= logging.ERROR and not attempt.cause:
+    if attempt is None:
+        return True
+    if record.levelno >= logging.ERROR and not attempt.cause:
         attempt.cause = _RECORD_ID.sub("The key", record.getMessage()).partition("\n")[0]
-    return True
+    # A test that reads the whole log does not expect routine lines about a key that it has not sent.
+    return record.levelno >= logging.WARNING or not attempt.has_added_key
 
 
 def _note_hook(connection: BaseDatabaseWrapper, *args: Any, **kwargs: Any) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from copy import copy, deepcopy
@@ -16,7 +17,14 @@ from django.db import connections, transaction
 
 from ...core.contexts import contextmanager
 from ...core.policy import UNSAFE_METHODS
-from ...internals.django.testing import atomic_of_test_case, copy_request, is_capturing_queries, within_test_environment
+from ...internals.django.testing import (
+    as_blocks_of_test_case,
+    atomic_of_test_case,
+    copy_request,
+    find_blocks_of_test,
+    is_capturing_queries,
+    within_test_environment,
+)
 from ..clients import add_key_to_environ, add_key_to_scope
 from ..sending import RetrySafetyClient
 from .attempts import Attempt, explain_undone_writes, judge_first, judge_retry
@@ -41,9 +49,11 @@ def _rehearse(client: test.Client, **environ: Any) -> Any:
         return _send(client, **environ)
     send_again = None
     if not is_capturing_queries():
-        environ = add_key_to_environ({**client.defaults, **environ})
+        given = {**client.defaults, **environ}
+        environ = add_key_to_environ(given)
+        first.has_added_key = environ != given
         send_again = partial(_send, _copy_client(client), **copy_request(environ))
-    with observe(first):
+    with observe(first), as_blocks_of_test_case(find_blocks_of_test()):
         first.response = _send(client, **environ)
     return _finish(first, send_again)
 
@@ -54,9 +64,10 @@ async def _rehearse_async(client: test.AsyncClient, **scope: Any) -> Any:
         return await _send_async(client, **scope)
     send_again = None
     if not await sync_to_async(is_capturing_queries)():
-        scope = add_key_to_scope(scope)
+        given, scope = scope, add_key_to_scope(scope)
+        first.has_added_key = scope != given
         send_again = partial(async_to_sync(_send_async), _copy_client(client), **copy_request(scope))
-    with observe(first):
+    with observe(first), as_blocks_of_test_case(await sync_to_async(find_blocks_of_test)()):
         first.response = await _send_async(client, **scope)
     return await sync_to_async(_finish)(first, send_again)
 
@@ -94,16 +105,20 @@ def _try_again(first: Attempt, send_again: Callable[[], Any] | None) -> tuple[Re
     if decided is not None:
         return decided
     retry = Attempt(first.method)
-    with observe(retry), _undo_effects():
+    with observe(retry), as_blocks_of_test_case(find_blocks_of_test()), _undo_effects():
         retry.response = send_again()
     return judge_retry(first, retry)
 
 
 @contextmanager
 def _undo_effects() -> Iterator[None]:
-    """Discard the rows and mails of a view that runs twice, so that its test goes on to its next requests."""
+    """Discard the rows, mails and log lines of a retry, so that its test goes on to its next requests."""
     with ExitStack() as stack:
         stack.enter_context(patch.object(mail, "outbox", [], create=True))
+        level = logging.root.manager.disable
+        if level < logging.CRITICAL:  # Otherwise, the retry of another thread may have done it, and will undo it.
+            logging.disable()
+            stack.callback(logging.disable, level)
         for connection in connections.all(initialized_only=True):
             if _is_usable(connection):
                 stack.enter_context(atomic_of_test_case(connection.alias))

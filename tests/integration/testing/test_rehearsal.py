@@ -32,6 +32,9 @@ EXPECTED = {
     "unprotected:POST": "ran twice: 200, then 200; it is not protected",
     "visit:POST": "ran twice: 200, then 200; it is not protected",
     "Orders:durable:POST": "failed: RuntimeError with a key",
+    "Orders:caught:POST": "failed: 500 with a key",
+    "Orders:outage:POST": "not tried: no request succeeded",
+    "kept_outage:POST": "not tried: no request succeeded",
     "Orders:deactivate:POST": "refused: 200, then 403; the retry did not get the first response",
     "contact:POST": "refused: 403 with a key",
 }
@@ -83,13 +86,14 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 6 replayed, 5 not tried, 3 ran twice, " in listing
+    assert "Endpoints: 6 replayed, 7 not tried, 3 ran twice, " in listing
     assert "Orders:token:POST\n    warned: " in listing
     assert (
         "pin:POST\n    warned: With a key, its 403 undoes its on_commit hooks and the writes to auth_group" in listing
     )
     assert re.findall(r"The task (\S+) is queued before", listing) == ["celery.chain", "rehearsed.urls.notify"]
-    assert listing.count(" undoes ") == 2
+    assert "With a key, its 502 undoes the writes to auth_group" in listing
+    assert listing.count(" undoes ") == 3
     assert "f00dfeed" not in listing
 
 
@@ -97,6 +101,16 @@ def test_requests_that_fail_for_one_cause_are_listed_with_it_once(run):
     _, listing = run("-m", "django", "test", "rehearsed.in_transaction").split("Idempotency rehearsal\n")
     assert listing.count("An atomic() block on 'default' is open around") == 1
     assert "Endpoints: 3 failed." in listing
+
+
+def test_ordinary_tests_of_healthy_views_pass_a_rehearsal_without_an_alarm(run):
+    listing = run("-m", "django", "test", "rehearsed.ordinary")
+    assert "Endpoints: 8 replayed, 1 not tried, 1 warned." in listing
+    assert re.findall(r"(\w+):POST\n(?:    .*\n)*?    warned", listing) == ["contact"]  # It refuses anonymous callers.
+
+
+def test_ordinary_tests_of_healthy_views_pass_without_a_rehearsal(run):
+    run("-m", "django", "test", "rehearsed.ordinary", switch="0")
 
 
 def test_nothing_is_rehearsed_outside_a_test_run(run):

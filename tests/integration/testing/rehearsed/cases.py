@@ -53,6 +53,17 @@ class Protected(TestCase):
         assert Group.objects.count() == 1
         assert self.client.post("/pin", {"pin": "1234"}).status_code == 200
 
+    def test_only_a_sealed_502_keeps_its_write(self):
+        assert self.client.post("/outage").status_code == 502
+        assert not Group.objects.exists()
+        assert self.client.post("/kept_outage").status_code == 502
+        assert Group.objects.count() == 1
+
+    def test_a_query_after_a_caught_error_fails(self):
+        Group.objects.create(name="unique")
+        self.client.raise_request_exception = False
+        assert self.client.post("/caught").status_code == 500
+
     def test_eager_tasks_run(self):
         with self.captureOnCommitCallbacks(execute=True):
             assert [self.client.post(url).status_code for url in ("/early", "/timely")] == [200, 200]

@@ -4,7 +4,7 @@ from celery import Celery
 from django.contrib.auth.models import Group
 from django.contrib.auth.views import LogoutView
 from django.core.mail import send_mail
-from django.db import transaction
+from django.db import IntegrityError, transaction
 from django.http import HttpResponse, JsonResponse
 from django.shortcuts import get_object_or_404
 from django.urls import include, path
@@ -15,7 +15,8 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency import Decision, OutcomeRules
 from django_idempotency.http import idempotent_view
-from django_idempotency.keys import from_form
+from django_idempotency.keys import from_body, from_form
+from django_idempotency.signatures import StripeSignature
 from django_idempotency.urls import protect
 
 seen = []
@@ -34,6 +35,9 @@ def follow_up(): ...
 
 def create_row():
     return {"id": Group.objects.create(name=uuid4()).pk}
+
+
+def ship(): ...
 
 
 class Orders(ViewSet):
@@ -84,6 +88,25 @@ class Orders(ViewSet):
         follow_up.apply()
         return Response()
 
+    def unique(self, request):
+        return Response({"id": Group.objects.create(name="unique").pk})
+
+    def caught(self, request):
+        try:
+            return self.unique(request)
+        except IntegrityError:
+            return Response({"id": Group.objects.get().pk})
+
+    def shipping(self, request):
+        try:
+            ship()
+        except ConnectionError:
+            return Response(status=502)
+        return Response()
+
+    def outage(self, request):
+        return Response(create_row(), status=502)
+
     def deactivate(self, request):
         request.user.is_active = False
         request.user.save()
@@ -103,6 +126,19 @@ def form(request):
 @idempotent_view(outcomes=OutcomeRules(by_status={403: Decision.SEAL}))
 def kept_pin(request):
     return JsonResponse(create_row(), status=403)
+
+
+@idempotent_view(outcomes=OutcomeRules(by_status={502: Decision.SEAL}))
+def kept_outage(request):
+    return JsonResponse(create_row(), status=502)
+
+
+signature = StripeSignature("whsec_rehearsed")
+
+
+@idempotent_view(key=from_body("id"), verify=signature)
+def webhook(request):
+    return JsonResponse({})
 
 
 def remove(request):
@@ -135,10 +171,10 @@ def visit(request):
 
 
 ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "token", "durable", "deactivate"]
-ACTIONS += ["pin", "raised", "rolled_back", "early", "timely"]
+ACTIONS += ["pin", "raised", "rolled_back", "early", "timely", "unique", "caught", "shipping", "outage"]
 api = [path(action, Orders.as_view({"post": action, "delete": "destroy"})) for action in ACTIONS]
 urlpatterns = [
     path("", protect(include([*api, path("contact", contact)]))),
     *protect([path("logout", LogoutView.as_view(next_page="/")), path("excluded", excluded)], exclude=[excluded]),
-    *(path(view.__name__, view) for view in (echo, form, unprotected, visit, kept_pin, remove)),
+    *(path(view.__name__, view) for view in (echo, form, unprotected, visit, kept_pin, kept_outage, remove, webhook)),
 ]
