@@ -279,7 +279,7 @@ class Content:
 def is_part_of_address(name: str) -> bool:
     """Return whether an entry of ``Content.url_kwargs`` is our own, and not an argument of the view.
 
-    Ours are "the path", "the site", "the schema" and "the database". The name of an argument has no space.
+    Ours are such as "the path", "the site" and "the API keys". The name of an argument has no space.
     """
     return name.startswith("the ")
 

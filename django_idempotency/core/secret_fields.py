@@ -37,6 +37,12 @@ _OTHER_CREDENTIAL = re.compile(
 )
 """Tokens that let somebody in. Many others, such as those of cards, devices and pages, only name something."""
 
+_RECOVERY_CODES = re.compile(r"((backup|recovery|scratch)code|backuptoken|recoverykey)s?$")
+"""They replace a second factor. Most other codes, such as those of countries and errors, are public."""
+
+_GROUPS_OF_DIGITS = re.compile(r"\d{3,}( \d{3,})+")
+_LONG_WORD = re.compile(r"[A-Za-z0-9]{16,}")
+
 _NAMES_OF_WEB_TOKENS = ("access", "refresh")
 """Simple JWT uses these. They are common words, so the value decides."""
 
@@ -78,17 +84,43 @@ def _search_object(fields: dict[str, Any]) -> str | None:
             continue
         if name == "token" and not _PARTS_OF_A_PAGE.isdisjoint(fields):
             continue
-        if name in _NAMES and _may_be_secret(value):
-            return _NAMES[name]
-        other = _OTHER_CREDENTIAL.search(name[-_LONGEST_NAME:])
-        if other and _may_be_secret(value):
-            return other["ending"] or "token"
+        found = _name_credential(name, value)
+        if found:
+            return found
+        if name == "unusedcodes" and fields.get("type") == "recovery_codes" and value:  # as in django-allauth
+            return "recovery_codes"
         if name in _NAMES_OF_WEB_TOKENS and str(value).startswith("eyJ"):  # '{"' in Base64
             return name
         found = _search(value)
         if found:
             return found
     return None
+
+
+def _name_credential(name: str, value: object) -> str | None:
+    ending = name[-_LONGEST_NAME:]
+    if _RECOVERY_CODES.search(ending):
+        if isinstance(value, list):
+            return "recovery_codes" if any(map(_may_be_code, value)) else None
+        # One text under a plural is a state, such as "enabled".
+        return "recovery_code" if not name.endswith("s") and _may_be_code(value) else None
+    singular = ending.removesuffix("s") if isinstance(value, list) else ending
+    other = _OTHER_CREDENTIAL.search(singular)
+    found = _NAMES.get(singular) or (other and (other["ending"] or "token"))
+    if not found:
+        return None
+    has_secret = any(map(_looks_random, value)) if isinstance(value, list) else _may_be_secret(value)
+    return found if has_secret else None
+
+
+def _may_be_code(item: object) -> bool:
+    code = item.get("code") if isinstance(item, dict) else item
+    return isinstance(code, str) and (_may_be_secret(code) or bool(_GROUPS_OF_DIGITS.fullmatch(code)))
+
+
+def _looks_random(item: object) -> bool:
+    """A list often has only the names or ids of secrets, the words of a text, or the codes of errors."""
+    return _may_be_secret(item) and not all(word.isalpha() for word in _LONG_WORD.findall(str(item)))
 
 
 def _may_be_secret(value: object) -> bool:

@@ -15,15 +15,17 @@ def checks_api_key(permission_class: Any) -> bool:
     return any(base.__name__ == "BaseHasAPIKey" for base in getattr(permission_class, "__mro__", ()))
 
 
-def name_api_key(view: Any, request: Any) -> str | None:
-    """Return a hash of a valid key that admits the caller by itself. Another permission may tell callers apart."""
-    keys = []
+def name_api_keys(view: Any, request: Any) -> list[str]:
+    """Return hashes of the valid keys, if they alone admit the caller. Another permission may tell callers apart."""
+    names: list[str] = []
 
     def is_met_by_key(permission: Any) -> bool:
         if checks_api_key(type(permission)) and permission.has_permission(request, view):
-            keys.append(permission.get_key(request))
-            return True
+            name = by_credential(SimpleNamespace(auth=permission.get_key(request)))
+            if name and name not in names:
+                names.append(name)
+            return name is not None
         return type(permission) is AllowAny
 
     is_enough = all(evaluate_permission(each, is_met_by_key) for each in view.get_permissions())
-    return by_credential(SimpleNamespace(auth=keys[0])) if is_enough and keys else None
+    return names if is_enough else []

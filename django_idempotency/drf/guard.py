@@ -7,7 +7,7 @@ key is claimed. It seals the response that ``finalize_response`` returns, includ
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial, wraps
 from types import MethodType
@@ -38,7 +38,7 @@ from ..http.requests import has_key, read_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_connection_failure
-from .api_keys import name_api_key
+from .api_keys import name_api_keys
 from .compact import with_compact_records
 from .hooks import Hooks, overrides, read_view_content
 from .parsing import SMALLEST_SHARED, SharedBody
@@ -77,6 +77,8 @@ class Guard(FrameworkAdapter):
 
     put_result = staticmethod(put_result)
     _shared_body: SharedBody | None = None
+    _api_keys: Sequence[str] = ()
+    """The hashes of the caller's API keys, if the first one is their name."""
 
     def __init__(
         self,
@@ -163,7 +165,10 @@ class Guard(FrameworkAdapter):
         return overrides(type(self._view), "get_idempotency_scope")
 
     def name_client(self) -> str | None:
-        return super().name_client() or name_api_key(self._view, self.view_request)
+        if application := super().name_client():
+            return application
+        self._api_keys = name_api_keys(self._view, self.view_request)
+        return self._api_keys[0] if self._api_keys else None
 
     def read_content(self, policy: ResolvedPolicy, principal: str | None) -> Content:
         view = self._view
@@ -176,6 +181,9 @@ class Guard(FrameworkAdapter):
             content = read_view_content(view, self.view_request, policy, principal)
         else:
             content = view.get_idempotency_fingerprint(self.view_request, policy)
+        if len(self._api_keys) > 1:
+            # Customers may share the first key. In the scope, the others would let the retry of a request to 0.6.0 run.
+            content = replace(content, url_kwargs={**content.url_kwargs, "the API keys": " ".join(self._api_keys)})
         return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
 
     def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:

@@ -47,6 +47,43 @@ def test_pagination_tokens_plain_keys_and_masks_are_no_credentials(document):
     assert find_secret_field(json.dumps(document).encode()) is None
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("document", "field"),
+    [
+        ({"recovery_codes": ["a1b2-c3d4", "e5f6-a7b8"]}, "recovery_codes"),
+        ({"mfa": {"backupCodes": ["1234 5678"]}}, "recovery_codes"),
+        ({"otp_backup_tokens": ["qzkwhxna"]}, "recovery_codes"),
+        ({"backup_codes": [{"code": "12345678", "used": False}]}, "recovery_codes"),
+        ({"data": {"type": "recovery_codes", "unused_codes": ["12345678"]}}, "recovery_codes"),
+        ({"recovery_code": "a1b2-c3d4"}, "recovery_code"),
+        ({"api_keys": [None, VALUE]}, "api_key"),
+        ({"token": [VALUE]}, "token"),
+        ({"invitation_tokens": [VALUE]}, "token"),
+        ({"backup_codes": [{"token": VALUE}]}, "token"),
+    ],
+)
+def test_recovery_codes_and_lists_of_credentials_are_found(document, field):
+    assert find_secret_field(json.dumps(document).encode()) == field
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"country_codes": ["DE-BY-09"], "error_codes": ["card_declined"], "codes": [VALUE], "unused_codes": [VALUE]},
+        {"recovery_codes": [], "backup_codes": ["********", 7], "has_backup_codes": True},
+        {"recovery_codes": "enabled", "backup_codes": 10, "backup_key": "dumps/monday.sql"},
+        {"type": "recovery_codes", "unused_codes": []},
+        {"tokens": ["internationalization", "covid19"], "device_tokens": [VALUE]},
+        {"secrets": ["S3_BUCKET_PASSWORD"], "api_keys": ["0b0e7c52-6d1c-4b8e-9a57-3f2f4c1d9e10"]},
+        {"password": ["too_short", "This field is required."]},
+    ],
+)
+def test_public_codes_and_lists_of_names_ids_or_words_are_no_credentials(document):
+    assert find_secret_field(json.dumps(document).encode()) is None
+
+
 @pytest.mark.parametrize("body", [b"<p>token</p>", b"\xff\xfe\x00", b"[" * 100_000], ids=["page", "binary", "deep"])
 def test_a_body_that_is_not_json_has_no_secret_field(body):
     assert find_secret_field(body) is None

@@ -6,15 +6,18 @@ A wrong password usually ends in a 403, which rolls the view back. A key must no
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from copy import copy
 from functools import partial, wraps
 from typing import Any
 
+from django.db import Error as DatabaseFailure, connections
+
 from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
 from ...claims.watched_rows import is_write
+from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
 
 logger = logging.getLogger("django_idempotency")
@@ -31,26 +34,37 @@ def keep_writes(receiver: Receiver) -> Receiver:
 def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **arguments: Any) -> Any:
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
-    has_written = False
+    aliases = [block.connection.alias for block in claim.transactions.blocks.values()]
+    with _watch_writes(aliases) as written:
+        try:
+            return receiver(**arguments)
+        finally:  # It may count the failure and then raise, to refuse a caller who is locked out.
+            if written:
+                claim.after_end.append(partial(_call_if_undone, claim, again, aliases))
 
-    def watch(execute: Callable[..., Any], sql: object, *others: Any) -> Any:
-        nonlocal has_written
-        has_written |= is_write(sql)
+
+def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], aliases: list[str]) -> None:
+    if claim.ended is None and not claim.has_undone_exception and not claim.health.broken_by_view:
+        return
+    with _watch_writes(aliases) as written:
+        try:
+            again()
+        except Exception as error:
+            if isinstance(error, DatabaseFailure) or not written:
+                logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)
+
+
+@contextmanager
+def _watch_writes(aliases: list[str]) -> Iterator[set[str]]:
+    """Collect those of these databases that the block writes to."""
+    written: set[str] = set()
+
+    def watch(alias: str, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
+        if is_write(sql):
+            written.add(alias)
         return execute(sql, *others)
 
     with ExitStack() as stack:
-        for block in claim.transactions.blocks.values():
-            stack.enter_context(block.connection.execute_wrapper(watch))
-        result = receiver(**arguments)
-    if has_written:
-        claim.after_end.append(partial(_call_if_undone, claim, again))
-    return result
-
-
-def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object]) -> None:
-    if claim.ended is None and not claim.has_undone_exception and not claim.health.broken_by_view:
-        return
-    try:
-        again()
-    except Exception:
-        logger.exception("%s: a failed login was rolled back, and could not be recorded again.", claim.row.id)
+        for alias in aliases:
+            stack.enter_context(connections[alias].execute_wrapper(partial(watch, alias)))
+        yield written

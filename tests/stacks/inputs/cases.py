@@ -4,11 +4,14 @@ from datetime import timedelta
 from uuid import uuid4
 
 import pytest
+from axes.models import AccessAttempt
+from axes.signals import user_locked_out
 from django.contrib.auth import authenticate, user_login_failed
 from django.contrib.auth.models import Group, User
 from django.contrib.sessions.backends.db import SessionStore
-from django.core import checks
+from django.core import checks, exceptions
 from django.core.cache import cache
+from django.db import OperationalError, connection
 from django.urls import path
 from django.utils import timezone
 from djangorestframework_camel_case.parser import CamelCaseJSONParser
@@ -44,13 +47,13 @@ def serve(settings):
         view = type("Payouts", (IdempotencyMixin, APIView), attributes).as_view()
         settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("", view)]})
 
-        def post(body=None, *, key="k", credentials=None, session=None):
+        def post(body=None, *, key="k", credentials=None, session=None, customer=None):
             client = APIClient()
             if session:
                 client.cookies["sessionid"] = session
             if user:
                 client.force_authenticate(user)
-            headers = {"Idempotency-Key": key, "Authorization": credentials}
+            headers = {"Idempotency-Key": key, "Authorization": credentials, "Customer-Key": customer}
             return client.post("/", body or {}, "json", headers={name: text for name, text in headers.items() if text})
 
         return post
@@ -92,6 +95,57 @@ def test_axes_locks_a_caller_with_keys_out_as_it_does_one_without(
     user_login_failed.disconnect(send_mail)
     assert [status == 429 for status in statuses] == [False, False, True, True]
     assert len(mails) == 4
+
+
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+@pytest.mark.parametrize("atomic_requests", [False, True])
+@pytest.mark.parametrize("refusal", [PermissionDenied, exceptions.PermissionDenied], ids=["drf", "django"])
+@pytest.mark.parametrize(("is_wrapped", "status"), [(False, 429), (True, 403)])
+def test_axes_locks_a_caller_with_keys_out_if_a_receiver_of_the_lockout_raises(
+    serve, ann, caplog, monkeypatch, mode, atomic_requests, refusal, is_wrapped, status
+):
+    def pay_out(view, request):
+        if authenticate(request if is_wrapped else request._request, username="ann", password=request.data["password"]):
+            return Response(status=201)
+        raise PermissionDenied
+
+    def refuse(**_):
+        raise refusal
+
+    def guess(make_key):
+        AccessAttempt.objects.all().delete()
+        statuses = [post({"password": each}, key=make_key()).status_code for each in (*"abcde", "right")]
+        return statuses, AccessAttempt.objects.get().failures_since_start
+
+    post = serve({"mode": mode}, ann, post=pay_out)
+    user_locked_out.connect(refuse)
+    try:
+        without_keys = guess(lambda: None)
+        monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", atomic_requests)
+        with_keys = guess(lambda: uuid4().hex)
+    finally:
+        user_locked_out.disconnect(refuse)
+    assert with_keys == without_keys == ([403, 403, status, status, status, status], 6)
+    assert "could not be recorded again" not in caplog.text
+
+
+@pytest.mark.parametrize(("error", "writes_first"), [(OperationalError, True), (KeyError, False)])
+def test_the_log_tells_of_a_failed_login_that_could_not_be_recorded_again(serve, ann, caplog, error, writes_first):
+    def pay_out(view, request):
+        authenticate(request._request, username="ann", password="wrong")
+        raise PermissionDenied
+
+    def write_row(**_):
+        is_second_call = not connection.in_atomic_block
+        if writes_first or not is_second_call:
+            Group.objects.create(name="failure")
+        if is_second_call:
+            raise error
+
+    user_login_failed.connect(write_row)
+    status = serve(user=ann, post=pay_out)().status_code
+    user_login_failed.disconnect(write_row)
+    assert (status, caplog.text.count("could not be recorded again.\n")) == (403, 1)
 
 
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
@@ -210,6 +264,35 @@ def test_a_partner_with_an_api_key_gets_its_own_replay(serve, permission):
     first, retry, other = (post(credentials=each) for each in (north, north, south))
     assert (first.status_code, other.status_code, Group.objects.count()) == (201, 201, 2)
     assert retry.json() == first.json() != other.json()
+
+
+class HasCustomerKey(HasAPIKey):
+    def get_key(self, request):
+        return request.headers.get("Customer-Key")
+
+
+class TestCustomersBehindOneApp:
+    @pytest.fixture
+    def send(self, serve):
+        app, north, south = (APIKey.objects.create_key(name=name)[1] for name in ("app", "north", "south"))
+
+        def send(permissions, scope):
+            post = serve({"scope": scope}, authentication_classes=[], permission_classes=permissions)
+            return [post(credentials=f"Api-Key {app}", customer=each) for each in (north, south, north)]
+
+        return send
+
+    @pytest.mark.parametrize("scope", [None, scopes.by_user, scopes.by_credential])
+    @pytest.mark.parametrize("permissions", [[HasAPIKey, HasCustomerKey], [HasAPIKey & HasCustomerKey]])
+    def test_a_second_customer_with_the_same_key_and_body_is_refused(self, send, permissions, scope):
+        first, other, retry = send(permissions, scope)
+        assert (first.status_code, other.status_code, Group.objects.count()) == (201, 422, 1)
+        assert retry.json() == first.json()
+
+    def test_customers_are_apart_if_their_permission_comes_first(self, send):
+        first, other, retry = send([HasCustomerKey, HasAPIKey], None)
+        assert (first.status_code, other.status_code, Group.objects.count()) == (201, 201, 2)
+        assert retry.json() == first.json() != other.json()
 
 
 class IsSigned(BasePermission):
