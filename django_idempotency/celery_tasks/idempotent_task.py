@@ -9,7 +9,7 @@ from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
 from inspect import isfunction
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from celery import Task
 from celery.exceptions import Reject, Retry
@@ -18,12 +18,14 @@ from kombu.exceptions import EncodeError
 
 from ..claims.claim import find_current_claim
 from ..claims.claiming import outage_reported
+from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import signature_of
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
+from ..core.values.documents import NotStorable
 from ..core.wording import spell_duration
-from ..internals.celery import HookedTask, hiding_options, is_shutdown, read_eta, retry_uncounted
+from ..internals.celery import HookedTask, hiding_options, is_shutdown, note_start, read_eta, retry_uncounted
 from ..internals.django.db import find_blocks
 from ..operations.answers import Answer, Declined, result_of
 from ..outbox.celery_messages import COPY_HEADER
@@ -58,6 +60,9 @@ class IdempotentTask(HookedTask):
     """If it is set, a staged task keeps its row until it has succeeded. The sweeper sends it again if no worker has
     reported on it for so long, and then less and less often."""
 
+    _tracks_started = False
+    """Whether the task stores the state STARTED, instead of Celery."""
+
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         if isinstance(cls.give_up_after, int | float):
@@ -87,6 +92,14 @@ class IdempotentTask(HookedTask):
         task.apply_async = task.send_or_keep_back  # in front of subclasses, which may send in a hook of on_commit
         return task
 
+    @classmethod
+    def bind(cls, app: Any) -> Any:
+        bound = super().bind(app)
+        if cls.resend_after is not None and cls.track_started:
+            # Celery would store STARTED for a needless copy too, over the result of the task.
+            cls.track_started, cls._tracks_started = False, True
+        return bound
+
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         # Base classes of the project behind this one prepare the task. Celery's own would begin another request.
         classes = type(self).__mro__
@@ -106,11 +119,17 @@ class IdempotentTask(HookedTask):
             with outage_reported():  # A base class or a decorator may look up the tenant.
                 if is_outermost:
                     ignore_needless_message(self)
+                if self._tracks_started:
+                    note_start(self)
                 return run()
         except IdempotencyError as error:
             if not may_send or not self._may_wait(error):
                 raise
             raise retry_uncounted(self, self._retry, exc=error, countdown=error.retry_after or 1.0) from error
+        except NotStorable:
+            if isinstance(sent := self.request.get(SENT), Retry):  # after return self.retry(throw=False)
+                raise sent from None
+            raise
         except (CancelledError, MemoryError, SystemExit) as error:
             if not may_send or self.request.called_directly or is_shutdown(error):
                 raise
@@ -205,12 +224,19 @@ class IdempotentTask(HookedTask):
             unraised = super().retry(*args, exc=exc, headers=retry.headers, **options)
         except Retry as sent:
             if not self.request.called_directly:
-                setattr(self.request, SENT, sent)
+                self._note_retry(sent)
             raise
         except Reject as error:
             raise _reject(error.reason) from error
-        setattr(self.request, SENT, unraised)  # with throw=False
+        self._note_retry(unraised)  # with throw=False
         return unraised
+
+    def _note_retry(self, retry: Retry) -> None:
+        setattr(self.request, SENT, retry)
+        claim = find_current_claim()
+        while claim is not None:
+            _refuse_result(claim, retry)
+            claim = claim.outer
 
     def find_resend_limits(self) -> tuple[float, float]:
         """Return the seconds until the first copy of a message, and those after which no copy is safe any more."""
@@ -244,6 +270,22 @@ class IdempotentTask(HookedTask):
         if isinstance(pause, int | float) and pause > 0:  # Celery itself refuses a text.
             return float(pause)
         return 1.0
+
+
+def _refuse_result(claim: Any, retry: Retry) -> None:
+    """Raise ``retry`` if the function or its phase returns. With a recorded result, the retry would do nothing."""
+
+    def end_phase() -> NoReturn:
+        raise retry
+
+    def finish(_result: object) -> NoReturn:
+        claim.abandon(retry)
+        raise retry
+
+    if isinstance(claim, PhasedClaim):
+        vars(claim)["_require_intact"] = end_phase  # It precedes the COMMIT of each phase.
+    else:
+        claim.finish = finish
 
 
 def _is_in_transaction() -> bool:

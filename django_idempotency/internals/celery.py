@@ -5,10 +5,12 @@ Nor can it build a message without sending it, which the outbox needs.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
+from celery import states
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.utils.time import maybe_iso8601, maybe_make_aware
@@ -46,6 +48,17 @@ def hiding_options(task: HookedTask) -> dict[str, Any]:
     """Return the options by which the caller has hidden arguments and result. Celery's retry would drop them."""
     given = vars(task.request)
     return {name: given[name] for name in ("argsrepr", "kwargsrepr", "ignore_result") if name in given}
+
+
+def note_start(task: HookedTask) -> None:
+    """Store the state STARTED as a worker does with ``track_started``: once for each message."""
+    request = task.request
+    if request.called_directly or request.is_eager or request.get("idempotency_started"):
+        return
+    request.idempotency_started = True
+    if not (task.ignore_result or request.ignore_result):
+        meta = {"pid": os.getpid(), "hostname": request.hostname}
+        task.backend.store_result(request.id, meta, states.STARTED, request=request)
 
 
 def is_shutdown(error: BaseException) -> bool:

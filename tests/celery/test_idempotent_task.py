@@ -52,3 +52,9 @@ def test_of_twenty_at_once_one_takes_effect_and_all_chains_go_on_with_its_result
     broker.send("tests.leased", 7, then="tests.tell", times=20)
     start("worker", "--pool=threads", "--concurrency=20")
     assert_done_once(times=20)
+
+
+def test_a_retry_that_is_not_raised_does_the_work_before_the_chain_goes_on(start, broker):
+    broker.send("tests.hesitant", 7, then="tests.tell")
+    start("worker")
+    assert_done_once()

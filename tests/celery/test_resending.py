@@ -10,6 +10,7 @@ from uuid import uuid4
 import pytest
 from celery import Celery
 from celery.app.trace import build_tracer
+from celery.backends.base import BaseBackend
 from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
 from celery.signals import task_failure, task_revoked
 from celery.worker import state
@@ -105,6 +106,36 @@ def test_a_long_queue_gets_one_copy_which_does_nothing_even_after_the_retention(
     IdempotencyKey.objects.all().delete()
     worker.run()
     assert mail.call_count == 12
+
+
+class Results(BaseBackend):
+    """Like the backends for databases, and unlike that for Redis, it lets any state replace SUCCESS."""
+
+    def __init__(self, app):
+        super().__init__(app)
+        self.states = []
+
+    def _store_result(self, task_id, result, state, *_, **__):
+        self.states.append(state)
+
+
+@pytest.mark.parametrize(
+    ("error", "ignore_result", "states"),
+    [(None, False, ["STARTED", "SUCCESS"]), (LookupError, False, ["STARTED", "FAILURE"]), (None, True, [])],
+)
+def test_with_track_started_a_needless_copy_leaves_the_state_alone(worker, monkeypatch, error, ignore_result, states):
+    app = receipt.app
+    app.conf.task_track_started = True
+    del app.tasks[receipt.name]
+    task = app.task(send_receipt, base=IdempotentTask, shared=False, lazy=False, resend_after=timedelta(minutes=5))
+    monkeypatch.setitem(globals(), "receipt", task)
+    task.backend = Results(app)
+    mail.side_effect = error
+    stage(task.s().set(ignore_result=ignore_result))
+    assert sweep_after(6) == 1
+    worker.run()
+    worker.run()
+    assert (mail.call_count, task.backend.states) == (1, states)
 
 
 def test_no_copy_is_sent_during_a_countdown(worker):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
@@ -36,6 +37,19 @@ def staged(order, staged_id):
 @once(key="{order}", mode=IdempotencyMode.ATOMIC)
 def place(order):
     stage(staged, order)
+
+
+@shared_task(base=IdempotentTask, name="tests.hesitant", bind=True)
+@once(key="{order}")
+def hesitant(self, order):
+    """It asks for two retries, and raises neither."""
+    if self.request.retries == 0:
+        self.retry(countdown=0, throw=False)
+        return None
+    with suppress(Exception):
+        if self.request.retries == 1:
+            raise self.retry(countdown=0)
+        return invoices.atomic(order)
 
 
 @worker_shutting_down.connect
