@@ -87,7 +87,8 @@ def _check_celery_task(sender: str, headers: Mapping[str, object] | None = None,
         return
     if headers and headers.get("retries"):
         return  # self.retry() in a function under @once is meant for writes that are rolled back.
-    _warn(claim, sender, "Call delay_on_commit() instead of delay()")
+    # Not delay_on_commit(), which signatures, chains, groups, chords and send_task() lack.
+    _warn(claim, sender, "Queue it in a hook of transaction.on_commit()")
 
 
 def _check_huey_task(_signal: str, task: Any) -> None:

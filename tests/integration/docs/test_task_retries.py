@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import socketserver
+import sys
 import threading
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from itertools import takewhile
+from inspect import unwrap
+from itertools import chain, repeat, takewhile
+from queue import Empty
 from smtplib import SMTPServerDisconnected
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
+from unittest.mock import DEFAULT, Mock, patch
 
 import django
 import pytest
@@ -22,6 +26,9 @@ from django_idempotency import functions
 from django_idempotency.core.operations import registry
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.outbox import staging
+from django_idempotency.outbox.sending import Patience
+from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
 from tests.integration.tasks.test_idempotent_task import worker
 from tests.support.card_payments import CardPayer
@@ -102,6 +109,31 @@ def test_the_invoice_task_is_retried_after_an_error_of_its_function(worker, mail
     names["make_invoice"].delay(7, 100)
     fail_and_retry(worker, mails)
     assert len(mails) == 1
+
+
+@pytest.mark.parametrize("failing", ["nothing", "a mail", "the list"])
+def test_the_mailing_reaches_each_reader_once(worker, monkeypatch, mailoutbox, django_user_model, failing):
+    addresses = [f"{name}@example.com" for name in ("ada", "bob", "eve")]
+    for address in addresses:
+        django_user_model.objects.create(username=address, email=address)
+    monkeypatch.setattr(staging, "Patience", lambda: Patience(60))  # for a busy machine
+    shared_task = partial(worker.app.task, shared=False)
+    names = {"shared_task": shared_task, "once": functions.once, "IdempotentTask": IdempotentTask}
+    recipe = run_recipe("workers.md", "def send_newsletter", Reader=django_user_model, **names)
+    monkeypatch.setitem(sys.modules, "shop.views", recipe)  # where a sweeper looks for the task
+    if name := {"a mail": "send_mail", "the list": "stage"}.get(failing):
+        fails_for_bob = Mock(wraps=getattr(recipe, name), side_effect=chain([DEFAULT, OSError], repeat(DEFAULT)))
+        unwrap(recipe.mail_reader.run).__globals__[name] = fails_for_bob
+    recipe.send_newsletter.delay("2027-01-04")
+    recipe.send_newsletter.delay("2027-01-04")
+    retries = 0
+    with suppress(Empty):
+        while True:
+            try:
+                worker.work()
+            except Retry:
+                retries += 1
+    assert (sorted(mail.to[0] for mail in mailoutbox), retries) == (addresses, failing != "nothing")
 
 
 def test_the_receipt_operation_is_retried_after_the_mail_server_has_hung_up(worker, mails):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from uuid import uuid4
 
 import pytest
-from celery import Celery
+from celery import Celery, chain, chord, group
 from celery.contrib.django.task import DjangoTask
+from celery.signals import after_task_publish
+from django.db import connection, transaction
 from django.http import HttpResponse
 
 from django_idempotency import IdempotencyMode
@@ -47,8 +50,36 @@ def warnings_after(rf, caplog):
 def test_a_task_that_is_queued_before_the_commit_is_named_once(warnings_after, receipt, mode):
     (message,) = warnings_after(receipt.delay, mode)
     assert f"{receipt.name} is queued before the COMMIT of shop.pay:POST" in message
-    assert "delay_on_commit()" in message
+    assert "transaction.on_commit()" in message
     assert warnings_after(receipt.delay, mode) == []
+
+
+WAYS_TO_QUEUE = {
+    "task": lambda task: task.delay,
+    "options": lambda task: partial(task.apply_async, countdown=1),
+    "signature": lambda task: task.si().delay,
+    "chain": lambda task: chain(task.si(), task.si()).delay,
+    "group": lambda task: group(task.si(), task.si()).delay,
+    "chord": lambda task: chord([task.si(), task.si()], task.si()).delay,
+    "send_task": lambda task: partial(task.app.send_task, task.name),
+}
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("way", WAYS_TO_QUEUE)
+@pytest.mark.django_db(transaction=True)
+def test_the_advice_for_an_early_task_holds_for_each_way_to_queue_it(warnings_after, receipt, request, way):
+    receipt.app.conf.result_backend = "cache+memory://"  # A chord needs one.
+    queue, in_transaction = WAYS_TO_QUEUE[way](receipt), set()
+
+    def note(**_):
+        in_transaction.add(connection.in_atomic_block)
+
+    after_task_publish.connect(note)
+    request.addfinalizer(partial(after_task_publish.disconnect, note))
+    assert warnings_after(lambda: transaction.on_commit(queue)) == []
+    assert in_transaction == {False}
+    assert warnings_after(queue)[0].endswith("Queue it in a hook of transaction.on_commit().")
 
 
 @pytest.mark.django_db
