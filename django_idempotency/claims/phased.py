@@ -64,6 +64,7 @@ from .hold_reasons import (
 )
 from .leased import CommittedClaim
 from .on_commit import isolate_hooks, run_dropped_hooks
+from .other_databases import OtherDatabases
 
 logger = logging.getLogger("django_idempotency")
 
@@ -119,6 +120,7 @@ class PhasedClaim(CommittedClaim):
         super().__init__(*arguments, **named)
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
+        self._other_databases = OtherDatabases(self.store.alias)
 
     def take_over(self, record: Record) -> bool:
         if not super().take_over(record):
@@ -186,6 +188,7 @@ class PhasedClaim(CommittedClaim):
             self._write(progress)
             hit_failpoint("before_phase_commit", name)
         self.progress, self._unconfirmed = progress, None
+        self._other_databases.warn_if_written(self.row.scope)
         hit_failpoint("after_phase", name)
         return progress
 
@@ -198,12 +201,14 @@ class PhasedClaim(CommittedClaim):
             self.seal(pack(response), durable=self._is_durable)
         self.sealed = response
         self.log_sealed(response)
+        self._other_databases.warn_if_written(self.row.scope)
         hit_failpoint("after_commit")
         return response
 
     def run_in_phase(self, fn: Callable[[], Any]) -> Any:
         """Run a function of the project in the open transaction of a phase."""
-        result = awaited(fn())
+        with self._other_databases.watch():
+            result = awaited(fn())
         self._require_intact()  # On another connection, the record of the step would commit without its effect.
         return result
 
