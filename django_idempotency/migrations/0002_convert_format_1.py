@@ -7,8 +7,10 @@ def convert(apps: Any, schema_editor: Any) -> None:
     """Format 1 had another migration named 0001, so only the tables tell the two formats apart."""
     connection = schema_editor.connection
     with connection.cursor() as cursor:
-        columns = connection.introspection.get_table_description(cursor, "idempotency_outcome_count")
-    if any(column.name == "route" for column in columns):
+        # Not get_table_description(), which raises a TypeError under django-pgschemas 1.3.
+        cursor.execute("SELECT * FROM idempotency_outcome_count LIMIT 0")
+        columns = [name for name, *_ in cursor.description]
+    if "route" in columns:
         from django_idempotency.compat.records.conversion import convert_format_1
 
         convert_format_1(apps, connection)

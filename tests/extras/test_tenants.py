@@ -1,4 +1,4 @@
-"""django-tenants: each tenant has a schema with users of its own, and all share one table of keys."""
+"""django-tenants and django-pgschemas: each tenant has a schema, and all share one table of keys."""
 
 from __future__ import annotations
 
@@ -37,6 +37,19 @@ def test_a_user_gets_no_response_of_another_tenant(empty_database, scoped, secon
     assert after_resets.strip() == "400"
     assert in_last_phase == "ann-of-acme"
     assert of_sweeper == "public"
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="django-pgschemas 1.3 needs Python 3.12")
+def test_a_new_project_with_django_pgschemas_migrates_and_keeps_keys(empty_database):
+    project = subprocess.run(
+        [sys.executable, "-m", "tests.extras.tenants.pgschemas"],
+        env=os.environ | {"DATABASE_URL": empty_database},
+        capture_output=True,
+        check=False,
+        text=True,
+    )
+    assert project.returncode == 0, project.stderr
+    assert project.stdout.splitlines()[-3:] == ["north 1", "south 1", "north 1"]
 
 
 @pytest.mark.timeout(900)
