@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from django.apps import apps
 from django.db import connections
+from django.db.models import Model
 from django.utils.module_loading import import_string
 
 from .core.contexts import contextmanager
@@ -41,9 +42,12 @@ def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Itera
         for alias, schema in schemas.items():
             if alias not in present:
                 raise NeedsReview(f"its tenant has the schema {schema!r}, but this process has no tenants on {alias!r}")
-            if present[alias] == schema:
+            is_entered = present[alias] == schema
+            if is_entered and _has_row(alias):
                 continue
             tenant = _load_tenant(alias, schema) if must_exist else None
+            if is_entered and tenant is None:
+                continue
             if alias == _PGSCHEMAS:
                 stack.enter_context(tenant or import_string("django_pgschemas.schema.Schema").create(schema))
                 continue
@@ -54,6 +58,13 @@ def in_schemas(schemas: Mapping[str, str], *, must_exist: bool = False) -> Itera
             else:
                 connection.set_tenant(tenant)
         yield
+
+
+def _has_row(alias: str) -> bool:
+    """Return whether the present tenant is a row. ``schema_context()`` sets only the name of a schema."""
+    if alias == _PGSCHEMAS:
+        return isinstance(import_string("django_pgschemas.schema.get_current_schema")(), Model)
+    return isinstance(getattr(connections[alias], "tenant", None), Model)
 
 
 def _load_tenant(alias: str, schema: str) -> Any:

@@ -17,7 +17,7 @@ from django.db import connection, connections
 from django.test import Client, override_settings
 from django.utils import timezone, translation
 from django_tenants.utils import schema_context
-from hypothesis import HealthCheck, Phase, given, settings, strategies as st
+from hypothesis import HealthCheck, Phase, example, given, settings, strategies as st
 
 from django_idempotency import failpoints, tasks
 from django_idempotency.core.states import ClaimVersion
@@ -114,7 +114,7 @@ def decide_in_admin(customer):
 
 
 def take_outcome():
-    """Return the rows of each schema and the distinct messages, and remove them."""
+    """Return the rows of each schema, the days that keys are kept and the distinct messages, and remove them."""
     for alias in ALIASES:
         StagedTask.objects.using(alias).update(due_at=timezone.now() - timedelta(seconds=1))
     sweep()
@@ -129,7 +129,9 @@ def take_outcome():
     rows["other"] = sorted(Group.objects.using("other").values_list("name", flat=True))
     Group.objects.using("other").all().delete()
     for alias in ALIASES:
-        IdempotencyKey.objects.using(alias).all().delete()
+        keys = IdempotencyKey.objects.using(alias).all()
+        rows[f"keys in {alias}"] = [(key.expires_at - timezone.now()).days for key in keys.filter(state="sealed")]
+        keys.delete()
     return rows, sorted(read_messages().values())
 
 
@@ -161,9 +163,11 @@ customers = st.builds(
     derandomize=True,
     database=None,
     deadline=None,
-    phases=[Phase.generate],
+    phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
+# The few generated customers may all have the defaults, which need not be carried.
+@example(customer=Customer(tenant="south", language="de", zone="Asia/Tokyo"), elsewhere="south")
 @given(customer=customers, elsewhere=st.sampled_from(SCHEMAS))
 def test_an_interrupted_payment_ends_like_one_that_runs_straight_through(finish, customer, elsewhere):
     expected = customer.pay(), take_outcome()

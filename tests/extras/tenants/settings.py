@@ -17,6 +17,7 @@ IDEMPOTENCY = {"DATABASES": ["default", "other"]}
 TENANT_APPS = ["django.contrib.contenttypes", "django.contrib.auth", "django.contrib.sites"]
 SHARED_APPS = ["django_tenants", "tests.extras.tenants", "rest_framework", "django_idempotency", *TENANT_APPS[:2]]
 INSTALLED_APPS = [*SHARED_APPS, "django.contrib.sites"]
+LANGUAGE_CODE = "en"
 MIDDLEWARE = ["django_tenants.middleware.main.TenantMainMiddleware", "django.middleware.locale.LocaleMiddleware"]
 ROOT_URLCONF = "tests.extras.tenants.shop"
 SECRET_KEY = "for tests"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 from celery import Celery, signals
 from django.conf import settings
 from django.contrib.auth.models import Group
@@ -36,7 +38,8 @@ def attach_context(headers, **_):
 
 
 def describe_context():
-    return f"{connection.tenant.pk} {translation.get_language()} {timezone.get_current_timezone_name()}"
+    tenant = getattr(connection.tenant, "pk", None)  # After an error, the client's retry would put everything right.
+    return f"{tenant} {translation.get_language()} {timezone.get_current_timezone_name()}"
 
 
 def ask_bank(_):
@@ -52,10 +55,10 @@ def save_order(state):
 
 
 @operation("shop.pay", downstream_takes_keys=True, resolver=lambda record: Happened(ask_bank(record)))
-def pay(op):
+def pay(op, article="nothing"):
     op.phase("reserve", lambda: save_order("reserved"))
     charge = op.call("charge", ask_bank)
-    return op.finish(lambda: save_order(charge))
+    return op.finish(lambda: save_order(charge) | {"sold": article})
 
 
 def cancel(op):
@@ -79,6 +82,7 @@ class Payments(IdempotencyMixin, APIView):
     authentication_classes = permission_classes = ()
     idempotency_policy = IdempotencyPolicy(
         mode=IdempotencyMode.PHASED,
+        retention=timedelta(days=3),
         scope=lambda request: f"{request.tenant.pk}-{request.headers['Alias']}",
         using=lambda scope: "other" if "-other" in scope else "default",
     )
@@ -88,7 +92,10 @@ class Payments(IdempotencyMixin, APIView):
 
     def post(self, request):
         with timezone.override(request.headers["Zone"]):
-            (lose if request.data else pay)()
+            if request.data:
+                lose()
+            else:
+                pay(article="tea")
         return Response()
 
 
