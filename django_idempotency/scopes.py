@@ -35,7 +35,7 @@ _NOBODY = frozenset({"", "b''", "None", "0"})
 """The primary keys, as text, of users that were made from a token without an id. All of them would be one caller."""
 
 
-_SCHEMA_PACKAGES = {"django_tenants", "django_pgschemas", "tenant_schemas"}
+_SCHEMA_PACKAGES = {"django_tenants", "django_pgschemas"}
 
 
 def have_tenants_schemas() -> bool:
