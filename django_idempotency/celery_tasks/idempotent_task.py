@@ -9,7 +9,7 @@ from copy import deepcopy
 from datetime import timedelta
 from functools import partial, wraps
 from inspect import isfunction
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from celery import Task
 from celery.exceptions import Reject, Retry
@@ -18,7 +18,6 @@ from kombu.exceptions import EncodeError
 
 from ..claims.claim import find_current_claim
 from ..claims.claiming import outage_reported
-from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import signature_of
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
@@ -235,7 +234,7 @@ class IdempotentTask(HookedTask):
         setattr(self.request, SENT, retry)
         claim = find_current_claim()
         while claim is not None:
-            _refuse_result(claim, retry)
+            claim.interruption = retry  # With a recorded result, the retry would do nothing.
             claim = claim.outer
 
     def find_resend_limits(self) -> tuple[float, float]:
@@ -270,22 +269,6 @@ class IdempotentTask(HookedTask):
         if isinstance(pause, int | float) and pause > 0:  # Celery itself refuses a text.
             return float(pause)
         return 1.0
-
-
-def _refuse_result(claim: Any, retry: Retry) -> None:
-    """Raise ``retry`` if the function or its phase returns. With a recorded result, the retry would do nothing."""
-
-    def end_phase() -> NoReturn:
-        raise retry
-
-    def finish(_result: object) -> NoReturn:
-        claim.abandon(retry)
-        raise retry
-
-    if isinstance(claim, PhasedClaim):
-        vars(claim)["_require_intact"] = end_phase  # It precedes the COMMIT of each phase.
-    else:
-        claim.finish = finish
 
 
 def _is_in_transaction() -> bool:

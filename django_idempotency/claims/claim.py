@@ -117,6 +117,9 @@ class Claim:
     ended: RequestOutcome | None = None
     """How the claim ended, if no response was sealed."""
 
+    interruption: Exception | None = None
+    """If it is set when the handler or a phase returns, it is raised, and their writes are rolled back."""
+
     is_over = False
     """Whether its transactions have ended."""
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from django.db import transaction
+from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.request_outcomes import RequestOutcome
@@ -30,7 +30,7 @@ def report_after_commits(outcome: RequestOutcome, endpoint: str, awaited: str | 
     """
     alias = find_last_commit()
     if alias and alias != awaited:
-        transaction.on_commit(partial(report_after_commits, outcome, endpoint, alias), using=alias, robust=True)
+        connections[alias].on_commit(partial(report_after_commits, outcome, endpoint, alias), robust=True)
     else:
         report(outcome, endpoint)
 

@@ -213,6 +213,8 @@ class PhasedClaim(CommittedClaim):
         return result
 
     def _require_intact(self) -> None:
+        if self.interruption is not None:
+            raise self.interruption
         if fault := self._block.find_fault():
             raise MisusedOperation(f"The transaction of a phase is not committed: {fault}.")
 

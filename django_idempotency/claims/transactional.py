@@ -86,6 +86,12 @@ class TransactionalClaim(Claim):
             if self.outer is None:
                 db.set_errors(block.connection, False)
 
+    def finish(self, result: HandlerResult) -> RecordedResponse | None:
+        if self.interruption is not None:
+            self.abandon(self.interruption)
+            raise self.interruption
+        return super().finish(result)
+
     def _finish(self, result: HandlerResult) -> None:
         try:
             response = self._prepare_seal(result)

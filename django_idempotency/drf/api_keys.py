@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 from rest_framework.permissions import AllowAny
 
+from ..core.fingerprint import Content
 from ..internals.rest_framework import evaluate_permission
 from ..scopes import by_credential
+
+API_KEYS = "the API keys"
+"""The entry of ``Content.url_kwargs`` that has the hashes of all keys, if a view checks several."""
 
 
 def checks_api_key(permission_class: Any) -> bool:
@@ -29,3 +35,10 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
 
     is_enough = all(evaluate_permission(each, is_met_by_key) for each in view.get_permissions())
     return names if is_enough else []
+
+
+def list_former_contents(content: Content, equivalents: Callable[[], Iterable[Content]]) -> Iterator[Content]:
+    """Yield the equivalents, and each as 0.6.0 has recorded it: without the API keys."""
+    yield from equivalents()
+    for each in (content, *equivalents()):
+        yield replace(each, url_kwargs={name: value for name, value in each.url_kwargs.items() if name != API_KEYS})

@@ -38,7 +38,7 @@ from ..http.requests import has_key, read_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
 from ..storage.errors import is_connection_failure
-from .api_keys import name_api_keys
+from .api_keys import API_KEYS, list_former_contents, name_api_keys
 from .compact import with_compact_records
 from .hooks import Hooks, overrides, read_view_content
 from .parsing import SMALLEST_SHARED, SharedBody
@@ -183,11 +183,13 @@ class Guard(FrameworkAdapter):
             content = view.get_idempotency_fingerprint(self.view_request, policy)
         if len(self._api_keys) > 1:
             # Customers may share the first key. In the scope, the others would let the retry of a request to 0.6.0 run.
-            content = replace(content, url_kwargs={**content.url_kwargs, "the API keys": " ".join(self._api_keys)})
+            content = replace(content, url_kwargs={**content.url_kwargs, API_KEYS: " ".join(self._api_keys)})
         return replace(content, handler=self._swapped_handler) if self._swapped_handler else content
 
     def prepare_claim(self, plan: Plan, keyed: KeyedRequest) -> None:
         super().prepare_claim(plan, keyed)
+        if API_KEYS in keyed.content.url_kwargs:
+            keyed.equivalents = partial(list_former_contents, keyed.content, keyed.equivalents)
         body = keyed.content.body
         if isinstance(body, JsonBody) and len(body.raw) >= SMALLEST_SHARED:
             self._shared_body = SharedBody(self.view_request, plan)

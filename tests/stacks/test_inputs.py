@@ -34,15 +34,15 @@ def test_a_request_of_a_release_is_replayed_under_a_scope_that_adds_a_tenant_to_
     assert sell(ROOT, "plain", "per_token") == [{"status": 201, "sales": 1}] * 2
 
 
-@pytest.mark.parametrize(("permissions", "status"), [("app", 201), ("app app", 201), ("app customer", 422)])
-def test_a_request_of_0_6_0_never_runs_again_and_is_replayed_only_if_it_had_one_api_key(permissions, status, tmp_path):
+@pytest.mark.parametrize("permissions", ["app", "app app", "app customer", "customer app"])
+def test_a_request_of_0_6_0_with_api_keys_is_replayed(permissions, tmp_path):
     def order(package, *customers):
         command = [sys.executable, ROOT / "tests/stacks/inputs/customers.py", tmp_path, permissions, *customers]
         environment = os.environ | {"PYTHONPATH": str(package)}
         return json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout)
 
     assert order(export(RELEASES["0.6.0"], tmp_path / "release"), "north") == [{"status": 201, "orders": 1}]
-    assert order(ROOT, "north", "south") == [{"status": status, "orders": 1}] * 2
+    assert order(ROOT, "north") == [{"status": 201, "orders": 1}]
 
 
 @pytest.mark.parametrize("app", ["cacheops", "cachalot"])

@@ -44,7 +44,8 @@ def assert_only_the_retry_takes_effect(worker, caplog):
         worker.work()
     assert worker.work() == "done"
     assert [group.name for group in Group.objects.all()] == ["attempt 1"]
-    assert [record.getMessage() for record in caplog.records if record.levelname in ("WARNING", "ERROR")] == []
+    logged = [record for record in caplog.records if record.name != "kombu.connection"]  # It warns once of memory://.
+    assert [record.getMessage() for record in logged if record.levelname in ("WARNING", "ERROR")] == []
     with pytest.raises(Empty):
         worker.next()
 
