@@ -19,8 +19,6 @@ class KeyRouter:
         the next router.
     """
 
-    follows_key = True  # Read by claims/, which may not import this module.
-
     def __init__(self, *labels: str) -> None:
         if not labels:
             raise TypeError('KeyRouter needs the apps or models whose queries follow the key, such as "shop".')

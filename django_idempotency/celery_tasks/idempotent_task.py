@@ -126,7 +126,8 @@ class IdempotentTask(HookedTask):
                 raise
             raise retry_uncounted(self, self._retry, exc=error, countdown=error.retry_after or 1.0) from error
         except NotStorable:
-            if isinstance(sent := self.request.get(SENT), Retry):  # after return self.retry(throw=False)
+            sent = self.request.get(SENT)
+            if isinstance(sent, Retry) and self._repeats_call(sent):  # after return self.retry(throw=False)
                 raise sent from None
             raise
         except (CancelledError, MemoryError, SystemExit) as error:
@@ -232,10 +233,17 @@ class IdempotentTask(HookedTask):
 
     def _note_retry(self, retry: Retry) -> None:
         setattr(self.request, SENT, retry)
+        if not self._repeats_call(retry):
+            return
         claim = find_current_claim()
         while claim is not None:
             claim.interruption = retry  # With a recorded result, the retry would do nothing.
             claim = claim.outer
+
+    def _repeats_call(self, retry: Retry) -> bool:
+        """With other arguments, such as the next page, a retry does other work and leaves this work undone."""
+        has_same_args = list(retry.sig.args) == list(self.request.args or ())
+        return has_same_args and retry.sig.kwargs == (self.request.kwargs or {})
 
     def find_resend_limits(self) -> tuple[float, float]:
         """Return the seconds until the first copy of a message, and those after which no copy is safe any more."""

@@ -31,6 +31,8 @@ def name_api_keys(view: Any, request: Any) -> list[str]:
             if name and name not in names:
                 names.append(name)
             return name is not None
+        if checks_api_key(type(permission)) and names:
+            names.append("none")  # A request without an optional key differs from one that has it.
         return type(permission) is AllowAny
 
     is_enough = all(evaluate_permission(each, is_met_by_key) for each in view.get_permissions())

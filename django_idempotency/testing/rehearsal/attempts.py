@@ -127,6 +127,11 @@ def explain_undone_writes(first: Attempt) -> str | None:
     if not undone:
         return None
     status = first.response.status_code
+    if status >= 500:  # It may be the key that has caused it, and a sealed one would be replayed for ever.
+        return (
+            f"With a key, its {status} undoes {' and '.join(undone)}. Only if it is the same without a key, and no "
+            f"retry may run the view again, keep them by outcomes=OutcomeRules(by_status={{{status}: Decision.SEAL}})."
+        )
     judged_as = max(status, 400)  # A form with errors counts as 400.
     return (
         f"With a key, its {status} undoes {' and '.join(undone)}. To keep them, such as a count of wrong PINs, return "

@@ -102,10 +102,32 @@ def test_with_a_key_router_first_a_sweeper_books_in_the_database_of_the_tenant(e
     assert (groups("default"), sorted(groups(eu)), warnings(caplog)) == ([], ["booked 1", "reserved 1"], [])
 
 
-def test_a_phase_may_write_the_models_that_a_key_router_leaves_elsewhere(eu, settings, caplog):
+@pytest.mark.parametrize("routers", [[TenantRouter(), KeyRouter("auth")], [KeyRouter("auth.User"), TenantRouter()]])
+def test_a_key_router_that_does_not_decide_leaves_the_warning(eu, settings, caplog, routers):
     keep_keys_with_tenant(settings, eu)
-    settings.DATABASE_ROUTERS = [KeyRouter("auth.User")]
-    assert (post(eu), groups("default"), warnings(caplog)) == (503, ["reserved 1"], [])
+    settings.DATABASE_ROUTERS = routers
+    assert post(eu) == 503
+    finish_by_sweeper(eu)
+    assert (groups("default"), len(warnings(caplog))) == (["booked 1"], 1)
+
+
+def test_a_phase_may_write_a_model_that_belongs_only_in_another_database(eu, settings, caplog):
+    class LogRouter(TenantRouter):
+        def allow_migrate(self, db, app_label, model_name=None, **hints):
+            return db == eu if model_name == "group" else None
+
+    settings.DATABASE_ROUTERS = [LogRouter()]
+    assert (post(eu), groups(eu), warnings(caplog)) == (503, ["reserved 1"], [])
+
+
+def test_a_phase_may_write_a_table_without_a_model_such_as_that_of_a_cache(eu, caplog):
+    def fill_cache(order):
+        with connections[eu].cursor() as cursor:
+            cursor.execute("CREATE TEMPORARY TABLE pages (page integer)")
+            cursor.execute("INSERT INTO pages VALUES (1)")
+
+    script.update(reserve=fill_cache)
+    assert (post("default"), warnings(caplog)) == (503, [])
 
 
 def test_a_phase_that_only_reads_another_database_is_not_warned_of(eu, caplog):

@@ -89,3 +89,21 @@ def test_a_retry_that_an_operation_does_not_raise_does_the_work(worker, caplog, 
     task = worker.declare(operation("tests.unraised")(ship), f"unraised_{step}_{ask.__name__}")
     task.delay(order=7)
     assert_only_the_retry_takes_effect(worker, caplog)
+
+
+@pytest.mark.parametrize("named", [False, True], ids=["args", "kwargs"])
+def test_a_task_that_retries_with_the_next_page_keeps_the_writes_of_each_page(worker, named):
+    @worker.app.task(base=IdempotentTask, bind=True, shared=False)
+    @once(key="{page}", name="tests.unraised.pages")
+    def copy(self, page):
+        Group.objects.create(name=f"page {page}")
+        if page == 1:
+            self.retry(throw=False, **arguments(2))
+
+    def arguments(page):
+        return {"kwargs": {"page": page}} if named else {"args": [page]}
+
+    copy.apply_async(**arguments(1))
+    worker.work()
+    worker.work()
+    assert sorted(group.name for group in Group.objects.all()) == ["page 1", "page 2"]

@@ -20,7 +20,7 @@ from knox.models import AuthToken
 from oauth2_provider.contrib.rest_framework import OAuth2Authentication, TokenHasScope
 from oauth2_provider.models import AccessToken, Application
 from rest_framework.exceptions import PermissionDenied
-from rest_framework.permissions import BasePermission, IsAuthenticated
+from rest_framework.permissions import AllowAny, BasePermission, IsAuthenticated
 from rest_framework.response import Response
 from rest_framework.test import APIClient
 from rest_framework.views import APIView
@@ -288,6 +288,11 @@ class TestCustomersBehindOneApp:
         first, other, retry = send(permissions, scope)
         assert (first.status_code, other.status_code, Group.objects.count()) == (201, 422, 1)
         assert retry.json() == first.json()
+
+    def test_a_customer_does_not_get_the_response_to_a_request_of_the_app_alone(self, serve):
+        app, north = (APIKey.objects.create_key(name=name)[1] for name in ("shop", "customer"))
+        post = serve(authentication_classes=[], permission_classes=[HasAPIKey, HasCustomerKey | AllowAny])
+        assert [post(credentials=f"Api-Key {app}", customer=each).status_code for each in ("", north)] == [201, 422]
 
     def test_customers_are_apart_if_their_permission_comes_first(self, send):
         first, other, retry = send([HasCustomerKey, HasAPIKey], None)
