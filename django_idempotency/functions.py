@@ -18,7 +18,6 @@ from django.db import connections
 from .awaiting import awaited, to_async
 from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
-from .claims.transactions import RequestTransactions
 from .conf import current
 from .core.arguments import (
     as_compared,
@@ -43,8 +42,9 @@ from .internals.django.db import within_test_case
 from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
 from .scopes import have_tenants_schemas
-from .storage.connecting import drop_lost_connections
-from .storage.transaction_state import require_commit
+from .transactions.connecting import drop_lost_connections
+from .transactions.request import RequestTransactions
+from .transactions.state import require_commit
 
 __all__ = ["once"]
 

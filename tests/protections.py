@@ -104,8 +104,10 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "plain: durable seal": (Edit(PLAIN, "'synchronous_commit', 'local'", "'synchronous_commit', 'off'"),),
     "plain: limit of silence": (Edit(PLAIN, "if silence is not None:", "if False:"),),
     "plain: standby": (Edit(PLAIN, "{PRIMARY}", "NULL"),),
-    "lock until the commit": (Edit("storage/advisory_locks.py", "self._hold_until_commit()", "pass"),),
-    "unlock after a rollback": (Edit("storage/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),),
+    "lock until the commit": (Edit("transactions/advisory_locks.py", "self._hold_until_commit()", "pass"),),
+    "unlock after a rollback": (
+        Edit("transactions/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),
+    ),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
     "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
     "principal in the scope": (
@@ -134,7 +136,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "end of an asynchronous view": (Edit("awaiting.py", "await asyncio.wait([task])", "await task"),),
     "renewal": (Edit("claims/renewal.py", "    _renewer().add(renewal)\n", ""),),
     "wait for the standby": (Edit("storage/standbys.py", "    if doubt:", "    if False:"),),
-    "leaving a former primary": (Edit("storage/connecting.py", 'if "on" in map(', 'if "never" in map('),),
+    "leaving a former primary": (Edit("transactions/connecting.py", 'if "on" in map(', 'if "never" in map('),),
     "expiry test of pruning": (
         Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
         Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),

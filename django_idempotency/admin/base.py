@@ -22,8 +22,8 @@ from ..models import IdempotencyKey
 from ..recovery.display import ON_SCREEN, describe_gap, find_state, shorten_key
 from ..recovery.repeats import is_equal
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
-from ..storage.errors import is_connection_failure, sqlstate
 from ..storage.schema import is_missing
+from ..transactions.errors import is_connection_failure, sqlstate
 
 if TYPE_CHECKING:
     _ModelAdmin = admin.ModelAdmin[IdempotencyKey]

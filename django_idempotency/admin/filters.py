@@ -18,7 +18,7 @@ from ..recovery.display import CAUSE_LABELS, ON_SCREEN, format_duration
 from ..recovery.resuming import select_keys
 from ..storage.ages import claim_conditions
 from ..storage.causes import system_of_claim, unfinished_keys
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .base import CLAIM_STATES, database_of, databases_of
 
 if TYPE_CHECKING:

@@ -24,8 +24,8 @@ from ..models import OutcomeCount
 from ..monitoring.accounting import looks_derived
 from ..recovery import display, finding
 from ..recovery.repeats import match_repeats
-from ..storage.connecting import closed_again
-from ..storage.transaction_state import time_limit
+from ..transactions.connecting import closed_again
+from ..transactions.state import time_limit
 from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
 from .story import tell_decisions
 

@@ -30,8 +30,8 @@ from ..models import IdempotencyKey
 from ..recovery import display
 from ..storage.ages import with_ages
 from ..storage.causes import cause_of_claim, system_of_claim
-from ..storage.errors import error_class
-from ..storage.transaction_state import time_limit
+from ..transactions.errors import error_class
+from ..transactions.state import time_limit
 from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
 from .dashboard.pages import DashboardPages
 from .decision_forms import MANUAL_DECISIONS

@@ -12,7 +12,7 @@ from ..storage.ages import span
 from ..storage.base import first_never
 from ..storage.dialects import Now
 from ..storage.staged_tasks import measure_backlog, select_unsent
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .base import KeyPages, database_of
 
 _AT_ONCE = 100

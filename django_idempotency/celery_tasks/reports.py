@@ -21,8 +21,8 @@ from ..internals.celery import is_revoked
 from ..operations.answers import Declined
 from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, find_countdown
 from ..storage import sent_tasks
-from ..storage.connecting import closed_again, drop_if_broken
-from ..storage.errors import error_class
+from ..transactions.connecting import closed_again, drop_if_broken
+from ..transactions.errors import error_class
 
 if TYPE_CHECKING:
     from ..storage.sent_tasks import Tasks

@@ -18,11 +18,11 @@ from ..models import IdempotencyKey, OldestInFlight, OutcomeCount
 from ..retention.intervals import alarming_reach, needed_reach
 from ..retention.partitions import read_reach
 from ..storage import inspection
-from ..storage.errors import error_class, sqlstate
 from ..storage.layouts import is_flat
 from ..storage.mariadb import find_tables_without_transactions, refusal, write_nothing
 from ..storage.schema import is_missing
-from ..storage.transaction_state import time_limit
+from ..transactions.errors import error_class, sqlstate
+from ..transactions.state import time_limit
 from .grouping import name_some
 from .health import check_health
 from .ids import build_message, short_id

@@ -16,7 +16,7 @@ from ..core.wording import number_of
 from ..monitoring import history
 from ..storage.ages import needs_review
 from ..storage.causes import unfinished_keys
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .ids import build_message
 
 # One failure is what retries are for, and a deployment can cause a second one.

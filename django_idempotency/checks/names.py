@@ -20,7 +20,7 @@ from ..monitoring import history
 from ..retention.chunks import latest
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .ids import build_message
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ..core.states import ClaimAnswer, Record, Verdict
 from ..internals.django.db_savepoints import NestedSavepoint
-from ..storage.errors import transient_cause
 from ..storage.round_trips import savepoint_on
+from ..transactions.errors import transient_cause
 from .claim import SilenceLimit, is_rolled_back
 from .transactional import TransactionalClaim
 

@@ -37,9 +37,10 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..signals import report
 from ..storage import Store
-from ..storage.connecting import repeat_if_broken
 from ..storage.dialects import Now
-from ..storage.errors import (
+from ..transactions.blocks import Block
+from ..transactions.connecting import repeat_if_broken
+from ..transactions.errors import (
     find_first_failure,
     is_cut_short,
     is_in_broken_transaction,
@@ -49,11 +50,10 @@ from ..storage.errors import (
     sqlstate,
     transient_cause,
 )
-from ..storage.transaction_state import is_busy
-from .blocks import Block
+from ..transactions.guards import ConnectionGuards
+from ..transactions.request import RequestTransactions
+from ..transactions.state import is_busy
 from .failures import TransactionHealth
-from .guards import ConnectionGuards
-from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
 

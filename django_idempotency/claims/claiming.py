@@ -34,18 +34,18 @@ from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import Store, store_for
-from ..storage.connecting import drop_after, drop_if_read_only, drop_lost_connections
 from ..storage.dialects import Now
-from ..storage.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
-from ..storage.transaction_state import is_used
+from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections
+from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
+from ..transactions.request import RequestTransactions
+from ..transactions.state import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
 from .leased import LeasedClaim
 from .packing import unpack_by_operation
 from .phased import PhasedClaim
-from .transactions import RequestTransactions
 
 logger = logging.getLogger("django_idempotency")
 

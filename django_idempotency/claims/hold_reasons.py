@@ -11,7 +11,7 @@ from ..core.causes import Cause, Reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, StoreUnavailable
 from ..core.progress import Progress, Step
 from ..core.wording import visible
-from ..storage.errors import error_class
+from ..transactions.errors import error_class
 from .mistakes import find_cause
 
 _TRIED_AGAIN = ", and will be tried again"

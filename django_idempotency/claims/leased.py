@@ -15,10 +15,10 @@ from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
 from ..core.wording import spell_duration
 from ..internals.django import db
-from ..storage.connecting import repeat_if_broken
-from ..storage.transaction_state import has_lost_connection
+from ..transactions.blocks import refuse_outer_block
+from ..transactions.connecting import repeat_if_broken
+from ..transactions.state import has_lost_connection
 from . import renewal
-from .blocks import refuse_outer_block
 from .claim import Claim, SilenceLimit
 from .transactional import TransactionalClaim
 

@@ -38,17 +38,12 @@ from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..storage import backlog
-from ..storage.connecting import repeat_if_broken
-from ..storage.errors import is_connection_failure, may_be_idle_timeout
 from ..storage.standbys import require_replicated
-from ..storage.transaction_state import (
-    has_lost_connection,
-    is_autocommit_off,
-    mark_beginning,
-    not_left_open,
-    require_commit,
-)
-from .blocks import Block
+from ..transactions.blocks import Block
+from ..transactions.connecting import repeat_if_broken
+from ..transactions.errors import is_connection_failure, may_be_idle_timeout
+from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
+from ..transactions.state import has_lost_connection, is_autocommit_off, mark_beginning, not_left_open, require_commit
 from .claim import HandlerResult, is_rolled_back
 from .hold_reasons import (
     LostConnection,
@@ -63,7 +58,6 @@ from .hold_reasons import (
     name_step,
 )
 from .leased import CommittedClaim
-from .on_commit import isolate_hooks, run_dropped_hooks
 from .other_databases import OtherDatabases
 
 logger = logging.getLogger("django_idempotency")

@@ -19,8 +19,8 @@ from django.db import Error as DatabaseFailure
 from ..conf import current
 from ..core.processes import per_process
 from ..storage import store_for
-from ..storage.connecting import background_connection, background_round
-from ..storage.errors import SERIALIZATION_FAILURE, sqlstate
+from ..transactions.connecting import background_connection, background_round
+from ..transactions.errors import SERIALIZATION_FAILURE, sqlstate
 
 logger = logging.getLogger("django_idempotency")
 

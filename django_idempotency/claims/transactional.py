@@ -35,13 +35,13 @@ from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
 from ..notices import warn_once
 from ..storage import store_for
-from ..storage.errors import error_class, sqlstate
 from ..storage.standbys import require_replicated
-from ..storage.transaction_state import has_lost_connection, is_begun, require_commit
-from .blocks import Block
+from ..transactions.blocks import Block
+from ..transactions.errors import error_class, sqlstate
+from ..transactions.on_commit import has_new_hooks, run_dropped_hooks
+from ..transactions.state import has_lost_connection, is_begun, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
 from .failures import Action, Facts, decide
-from .on_commit import has_new_hooks, run_dropped_hooks
 
 logger = logging.getLogger("django_idempotency")
 

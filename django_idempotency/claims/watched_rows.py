@@ -15,17 +15,13 @@ from django.apps import apps
 from django.db import DatabaseError, connections, transaction
 
 from ..internals.django import db
-from ..storage.errors import is_temporary
+from ..transactions.errors import is_temporary
+from ..transactions.writes import is_write
 from .reservations import Reservation
 
 logger = logging.getLogger("django_idempotency")
 
-_WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
 _OWN_WRITE = re.compile(r"\s*(INSERT INTO|UPDATE|DELETE FROM) [`\"]?idempotency_(key|outcome_count)")
-
-
-def is_write(sql: object) -> bool:
-    return bool(_WRITE.match(str(sql)))
 
 
 class WatchedRow:

@@ -37,7 +37,7 @@ from ..http.plan import Plan
 from ..http.requests import has_key, read_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..internals.rest_framework import django_request
-from ..storage.errors import is_connection_failure
+from ..transactions.errors import is_connection_failure
 from .api_keys import API_KEYS, list_former_contents, name_api_keys
 from .compact import with_compact_records
 from .hooks import Hooks, overrides, read_view_content

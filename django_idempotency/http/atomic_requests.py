@@ -8,11 +8,11 @@ from typing import Any
 from django.db import connections
 from django.http import HttpRequest
 
-from ..claims.atomic_requests import AtomicRequests
 from ..claims.claim import find_current_claim
-from ..claims.transactions import RequestTransactions
 from ..internals.django.db import find_blocks
 from ..internals.django.db_requests import find_wrapped, has_opted_out
+from ..transactions.atomic_requests import AtomicRequests
+from ..transactions.request import RequestTransactions
 from .layers import layers_of, own_attribute
 
 _REQUEST = "idempotency_request"

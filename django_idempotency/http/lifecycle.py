@@ -16,9 +16,7 @@ from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
-from ..claims.on_commit import report_after_commits
 from ..claims.phased import PhasedClaim
-from ..claims.transactions import RequestTransactions
 from ..core.errors import (
     IdempotencyError,
     ResponseNotStored,
@@ -29,7 +27,9 @@ from ..core.request_outcomes import RequestOutcome
 from ..core.states import IdempotencyMode
 from ..failpoints import hit_failpoint
 from ..signals import report
-from ..storage.errors import is_connection_failure
+from ..transactions.errors import is_connection_failure
+from ..transactions.on_commit import report_after_commits
+from ..transactions.request import RequestTransactions
 from .bodies import stop_buffering
 from .plan import Plan
 from .problems import problem_response

@@ -40,7 +40,7 @@ from ..scopes import (
     name_application,
 )
 from ..signals import report
-from ..storage.errors import error_class
+from ..transactions.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key

@@ -23,7 +23,7 @@ from ..core.headers import PROCESSED, RAISED
 from ..core.outcome_rules import declared_status
 from ..core.states import RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, template_hooks_of
-from ..storage.errors import transient_cause
+from ..transactions.errors import transient_cause
 from .plan import Plan
 from .responses import discard
 from .special_cases.forms import find_form_errors

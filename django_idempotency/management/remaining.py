@@ -14,7 +14,7 @@ from ..storage import staged_tasks
 from ..storage.ages import is_paused, is_stale, needs_review, stale_for
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 
 
 @dataclass(frozen=True)

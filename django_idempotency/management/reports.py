@@ -18,9 +18,9 @@ from django.utils import translation
 
 from ..conf import current
 from ..retention.intervals import Interval
-from ..storage.connecting import closed_again, drop_if_broken
-from ..storage.errors import sqlstate
 from ..storage.schema import is_missing
+from ..transactions.connecting import closed_again, drop_if_broken
+from ..transactions.errors import sqlstate
 
 Options = Mapping[str, Any]
 

@@ -39,7 +39,7 @@ from ..recovery.incident_texts import (
     write_headlines,
     write_notices,
 )
-from ..storage.connecting import drop_if_broken
+from ..transactions.connecting import drop_if_broken
 from . import reports
 from .reports import Options, Output
 

@@ -28,7 +28,7 @@ from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_threads import SweepThreads
 from ..recovery.settling import SweepOutcome, SweptClaim
-from ..storage.connecting import drop_if_broken
+from ..transactions.connecting import drop_if_broken
 from . import reports
 from .remaining import Remaining, count_remaining
 from .reports import Options, Output

@@ -25,9 +25,9 @@ from ..core.processes import per_process
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..internals.django.testing import within_test_environment
 from ..signals import counted
-from ..storage.connecting import background_connection, background_round
-from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
+from ..transactions.connecting import background_connection, background_round
+from ..transactions.errors import error_class
 from . import history
 from .history import Line
 

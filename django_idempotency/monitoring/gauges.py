@@ -15,7 +15,7 @@ from ..storage import store_for
 from ..storage.ages import claim_state, is_stale, needs_review
 from ..storage.causes import unfinished_keys
 from ..storage.staged_tasks import measure_backlog
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .history import age_of_oldest, endpoint_of_scope
 
 

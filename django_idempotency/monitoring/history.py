@@ -29,7 +29,7 @@ from ..storage.base import as_kept
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import DIALECTS, Interval, Now
 from ..storage.schema import is_missing
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 
 KEPT_FOR = timedelta(days=14)
 """The longest range of the dashboard. Prometheus keeps metrics for longer."""

@@ -16,7 +16,7 @@ from ..storage import store_for
 from ..storage.ages import is_stale, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys
 from ..storage.dialects import InDoubtSince, Now, TurnedAwaySince
-from ..storage.transaction_state import time_limit
+from ..transactions.state import time_limit
 from .history import age_of_oldest, is_waiting
 
 _SOON = 300.0

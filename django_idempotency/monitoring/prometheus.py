@@ -25,9 +25,9 @@ from ..conf import current
 from ..core.processes import per_process
 from ..core.request_outcomes import RequestOutcome
 from ..signals import counted
-from ..storage.connecting import closed_again, drop_if_broken
-from ..storage.errors import error_class
 from ..storage.schema import advise_if_missing
+from ..transactions.connecting import closed_again, drop_if_broken
+from ..transactions.errors import error_class
 from .gauges import Gauges, gauges
 from .incident import UnfinishedGroup, group_unfinished
 

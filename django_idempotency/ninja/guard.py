@@ -17,7 +17,6 @@ from ninja.errors import ValidationError
 from ninja.operation import Operation
 
 from ..awaiting import to_async, to_sync
-from ..claims.transactions import RequestTransactions
 from ..core.errors import AnonymousScope, IdempotencyError
 from ..core.fingerprint import Content
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
@@ -27,7 +26,8 @@ from ..http.plan import plan_for
 from ..http.requests import has_key, read_content
 from ..internals.ninja import checks_of, copy_with_checks, handle_errors_by
 from ..scopes import GENERIC, by_credential, by_user, by_user_or_session, has_doubtful_user
-from ..storage.errors import is_connection_failure
+from ..transactions.errors import is_connection_failure
+from ..transactions.request import RequestTransactions
 
 _APPLIED = "_idempotency_in_force"
 

@@ -23,7 +23,7 @@ from ..core.values.documents import NotStorable
 from ..failpoints import hit_failpoint
 from ..internals.django.db import within_test_case
 from ..signals import report
-from ..storage.transaction_state import is_autocommit_off
+from ..transactions.state import is_autocommit_off
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
 
 logger = logging.getLogger("django_idempotency")

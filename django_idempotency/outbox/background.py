@@ -11,7 +11,7 @@ from uuid import UUID
 
 from django.db import connections
 
-from ..storage.errors import error_class
+from ..transactions.errors import error_class
 
 logger = logging.getLogger("django_idempotency")
 

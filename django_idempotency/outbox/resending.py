@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ..models import StagedTask
 from ..storage import sent_tasks, staged_tasks
-from ..storage.errors import error_class
+from ..transactions.errors import error_class
 from .queues import Message
 from .sending import BATCH_SECONDS, read_message
 from .threads import send_within

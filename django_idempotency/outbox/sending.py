@@ -18,9 +18,9 @@ from ..encryption import decrypt, encrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
 from ..storage import sent_tasks, staged_tasks
-from ..storage.errors import error_class
 from ..storage.standbys import require_replicated
 from ..tenants import call_in_schemas
+from ..transactions.errors import error_class
 from .background import BackgroundSender
 from .queues import BrokerUnreachable, Message, UnbuiltMessage, unpack
 from .threads import send_within, try_to_send

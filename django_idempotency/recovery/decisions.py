@@ -28,7 +28,7 @@ from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..operations.versions import raising_version
 from ..storage import Store, store_for
-from ..storage.transaction_state import mark_beginning, require_commit
+from ..transactions.state import mark_beginning, require_commit
 from .outside_answers import record_answer
 from .settling import SweepOutcome, SweptClaim, build_claim, report_record, sweep_claim
 

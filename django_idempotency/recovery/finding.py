@@ -36,8 +36,8 @@ from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
-from ..storage.errors import sqlstate
-from ..storage.transaction_state import time_limit
+from ..transactions.errors import sqlstate
+from ..transactions.state import time_limit
 
 _MOST_USERS = 20
 _CLAIMS_AT_ONCE = 1000

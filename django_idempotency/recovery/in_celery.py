@@ -24,7 +24,7 @@ from django.db import connections
 from ..claims.slots import Slot, take_slot
 from ..schedules import CONCURRENCY_HEADER
 from ..storage import backlog, store_for
-from ..storage.errors import error_class
+from ..transactions.errors import error_class
 from . import sweeping
 from .choosing import find_seconds_ahead
 from .settling import SweptClaim

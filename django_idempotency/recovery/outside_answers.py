@@ -21,7 +21,7 @@ from ..core.values.codec import as_stored
 from ..internals.asgiref import shield_coroutines
 from ..storage import Store, store_for
 from ..storage.backlog import find_by_open_call
-from ..storage.transaction_state import find_last_commit
+from ..transactions.state import find_last_commit
 from .settling import sweep_claim
 
 logger = logging.getLogger("django_idempotency")

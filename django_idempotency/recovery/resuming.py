@@ -25,7 +25,7 @@ from ..storage import backlog
 from ..storage.ages import is_left_to_owner, is_paused, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.dialects import Now
-from ..storage.transaction_state import mark_beginning, require_commit, time_limit
+from ..transactions.state import mark_beginning, require_commit, time_limit
 
 if TYPE_CHECKING:
     from ..storage.ages import Keys

@@ -20,7 +20,6 @@ from django.db import Error as DatabaseFailure, connections
 from ..claims.claim import current_claim
 from ..claims.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, describe, locate
 from ..claims.phased import PhasedClaim
-from ..claims.transactions import RequestTransactions
 from ..conf import current
 from ..core.causes import Cause, Reason, note_killed_sweeps, read_killed_sweeps, read_reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
@@ -40,7 +39,8 @@ from ..signals import report
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight
 from ..storage.causes import SLOT_SCOPE
-from ..storage.connecting import repeat_if_broken
+from ..transactions.connecting import repeat_if_broken
+from ..transactions.request import RequestTransactions
 from .choosing import SystemReply
 from .pauses import waits_for_answer
 from .time_limit import TimeLimit

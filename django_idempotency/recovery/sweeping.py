@@ -23,7 +23,6 @@ from uuid import uuid4
 
 from django.db import Error as DatabaseFailure, connections
 
-from ..claims.blocks import refuse_outer_block
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record
@@ -34,9 +33,10 @@ from ..outbox.resending import resend_overdue
 from ..outbox.sending import send_due
 from ..signals import report
 from ..storage import backlog, store_for
-from ..storage.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
-from ..storage.errors import error_class
-from ..storage.transaction_state import not_left_open, time_limit as limit_lock_waits
+from ..transactions.blocks import refuse_outer_block
+from ..transactions.connecting import drop_if_broken, drop_if_read_only, repeat_if_broken
+from ..transactions.errors import error_class
+from ..transactions.state import not_left_open, time_limit as limit_lock_waits
 from . import pauses
 from .choosing import SystemReply, SystemState, choose_system
 from .settling import SweepOutcome, SweptClaim, sweep_next

@@ -20,8 +20,8 @@ from ..conf import current
 from ..core.errors import StoreUnavailable
 from ..core.states import State
 from ..storage import inspection
-from ..storage.errors import error_class
 from ..storage.layouts import is_flat
+from ..transactions.errors import error_class
 from . import partitions
 from .intervals import Interval, find_missing, needed_reach, reach_of
 

@@ -23,8 +23,8 @@ from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.base import as_kept
-from ..storage.connecting import own_connection
-from ..storage.errors import is_lost, sqlstate
+from ..transactions.connecting import own_connection
+from ..transactions.errors import is_lost, sqlstate
 from . import removal
 from .intervals import Interval
 from .partitions import list_partitions, utc

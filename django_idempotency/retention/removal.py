@@ -16,7 +16,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.contexts import contextmanager
 from ..core.wording import in_words
-from ..storage.transaction_state import transaction_on
+from ..transactions.state import transaction_on
 from .intervals import Interval
 from .partitions import LIMIT_SILENCE, MARK, REMOVING, TABLE, attach_statement, read_clock
 

@@ -17,8 +17,8 @@ from django.db import OperationalError, connections, models, transaction
 from ..core.contexts import contextmanager
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
 from ..models import IdempotencyKey
+from ..transactions.errors import sqlstate
 from .base import Lease
-from .errors import sqlstate
 from .portable import PortableStore
 from .postgres import PostgresStore
 from .standbys import primaries

@@ -22,12 +22,12 @@ from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
 from ..internals.django import db
 from ..models import IdempotencyKey
+from ..transactions.errors import find_first_failure, sqlstate
+from ..transactions.state import execute_unwrapped
 from .base import Lease
 from .dialects import DIALECTS, Now
-from .errors import find_first_failure, sqlstate
 from .galera import catch_up, is_node
 from .portable import PortableStore
-from .transaction_state import execute_unwrapped
 
 logger = logging.getLogger("django_idempotency")
 

@@ -23,10 +23,10 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.states import ClaimAnswer, ClaimRow, Record, State, Verdict
 from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
+from ..transactions.errors import SERIALIZATION_FAILURE, is_cut_short, is_in_broken_transaction, sqlstate
+from ..transactions.resets import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
-from .errors import SERIALIZATION_FAILURE, is_cut_short, is_in_broken_transaction, sqlstate
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
-from .resets import ONLY_LOCAL_SETTINGS
 from .round_trips import execute_after
 from .standbys import PRIMARY, primaries
 

@@ -33,9 +33,9 @@ from ..core.states import (
     Verdict,
 )
 from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
+from ..transactions.errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
 from .base import NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
-from .errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
 from .round_trips import Arguments, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
 

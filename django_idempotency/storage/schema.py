@@ -10,7 +10,7 @@ from django.db.migrations.loader import MigrationLoader
 
 from ..core.errors import StoreUnavailable
 from ..core.wording import advise_to_migrate
-from .errors import sqlstate
+from ..transactions.errors import sqlstate
 
 FUNCTIONS = (
     "milliseconds_v1",

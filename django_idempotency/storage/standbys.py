@@ -20,8 +20,8 @@ from ..core.causes import Cause
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.wording import spell_duration
 from ..internals.django.db import within_test_case
-from .connecting import drop_if_read_only, own_connection
-from .errors import error_class
+from ..transactions.connecting import drop_if_read_only, own_connection
+from ..transactions.errors import error_class
 
 logger = logging.getLogger("django_idempotency")
 

@@ -11,7 +11,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest
 from django.urls import ResolverMatch, URLResolver
 
-from ..claims.on_commit import report_after_commits
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_name
@@ -22,6 +21,7 @@ from ..internals.django.urls import Pattern
 from ..internals.proxies import ViewProxy
 from ..keys import name_in_meta
 from ..notices import warn_once
+from ..transactions.on_commit import report_after_commits
 
 _WAY_OUT = "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in exclude."
 

@@ -107,7 +107,7 @@ def _fill(days: int, rows: int) -> str:
 
     from django_idempotency.retention import partitions
     from django_idempotency.retention.intervals import Interval
-    from django_idempotency.storage.connecting import own_connection
+    from django_idempotency.transactions.connecting import own_connection
     from tests.support.partitions import creating
 
     upper = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0) - days * DAY

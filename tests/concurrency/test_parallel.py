@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from django.db import connection
 
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.state import transaction_on
 from example_project.payments.models import Charge
 from tests.support.calls import ask, call
 from tests.support.leases import let_leases_lapse, states

@@ -19,9 +19,10 @@ from django_idempotency.functions import once
 from django_idempotency.monitoring import counting
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
-from django_idempotency.storage import connecting, store_for
-from django_idempotency.storage.connecting import background_connection, own_connection
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.storage import store_for
+from django_idempotency.transactions import connecting
+from django_idempotency.transactions.connecting import background_connection, own_connection
+from django_idempotency.transactions.state import transaction_on
 from tests.support.advisory_locks import run_together
 from tests.support.calls import ask
 from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL

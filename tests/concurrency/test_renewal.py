@@ -24,8 +24,8 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.storage import store_for
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.state import transaction_on
 from tests.support.calls import ask
 from tests.support.leases import states
 from tests.support.modes import LEASED, TRANSACTIONAL

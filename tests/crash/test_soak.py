@@ -24,7 +24,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.retention.partitions import list_partitions
 from django_idempotency.retention.rules import Attachment
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from example_project.demo.client import Request
 from example_project.demo.processor import Fault, Planned
 from example_project.payments.models import CardPayment, Charge, Transfer

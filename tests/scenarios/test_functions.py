@@ -25,7 +25,6 @@ from django.db.transaction import TransactionManagementError
 from django_idempotency import BodyCodec, FingerprintRules, IdempotencyMode, functions
 from django_idempotency.claims.atomic import AtomicClaim
 from django_idempotency.claims.claim import Claim
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.core.errors import (
     AnonymousScope,
     BrokenTransaction,
@@ -39,6 +38,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotStorable, operation
 from django_idempotency.retention import coverage, partitions
+from django_idempotency.transactions.request import RequestTransactions
 from example_project.payments.models import Transfer
 from tests.support import invoices
 

@@ -29,8 +29,8 @@ from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
-from django_idempotency.storage.connecting import own_connection
 from django_idempotency.storage.postgres import PostgresStore
+from django_idempotency.transactions.connecting import own_connection
 from example_project.payments.models import Transfer
 from tests.support.listening import heard
 from tests.support.modes import LEASED

@@ -9,8 +9,8 @@ from typing import Any
 
 from django_idempotency.retention import partitions
 from django_idempotency.retention.intervals import Interval
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.state import transaction_on
 
 from .keys import Keys, new_claim
 from .laboratory import Laboratory

@@ -7,7 +7,7 @@ from django.db import InternalError, OperationalError
 from psycopg.errors import InternalError_, OperatorIntervention, TooManyConnections
 from psycopg.pq import DiagnosticField
 
-from django_idempotency.storage.errors import is_connection_failure, is_cut_short
+from django_idempotency.transactions.errors import is_connection_failure, is_cut_short
 
 
 def caused(error, cause):

@@ -25,7 +25,7 @@ from ...storage import store_for
 from ...storage.ages import needs_review, with_ages
 from ...storage.causes import unfinished_keys
 from ...storage.dialects import Interval, Size
-from ...storage.transaction_state import time_limit
+from ...transactions.state import time_limit
 from .series import ANSWERED, Range, Series, build_series
 
 SAMPLE = 1000

@@ -32,7 +32,7 @@ from ...recovery.incident_texts import (
     write_headlines,
     write_notices,
 )
-from ...storage.transaction_state import time_limit
+from ...transactions.state import time_limit
 from ..base import database_of, databases_of
 from ..resume_pages import ResumePages
 from . import data, figures

@@ -16,9 +16,9 @@ from django.db import Error as DatabaseFailure, connections
 
 from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
-from ...claims.watched_rows import is_write
 from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
+from ...transactions.writes import is_write
 
 logger = logging.getLogger("django_idempotency")
 

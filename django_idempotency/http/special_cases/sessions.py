@@ -25,8 +25,8 @@ from ...core.errors import (
 )
 from ...internals.django.db import cannot_commit
 from ...internals.django.sessions import allow_expiry, prevent_saving, read_anew
-from ...storage.errors import transient_cause
 from ...storage.mariadb import give_way_to_backups
+from ...transactions.errors import transient_cause
 
 
 class SessionKeeper:

@@ -12,7 +12,7 @@ from django.db import Error as DatabaseFailure
 from ...claims.claim import Claim
 from ...core.states import RecordedResponse
 from ...notices import warn_once
-from ...storage.errors import sqlstate
+from ...transactions.errors import sqlstate
 from ..plan import Plan
 
 _SLOW = 2.0  # seconds

@@ -14,7 +14,6 @@ from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims import renewal
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
@@ -22,6 +21,7 @@ from django_idempotency.core.states import State
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import store_for
+from django_idempotency.transactions.request import RequestTransactions
 from tests.support.keys import CREATED
 from tests.support.modes import TRANSACTIONAL
 

@@ -13,13 +13,13 @@ from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims import renewal
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, Replay, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import InProgress, LeaseLost, StoreUnavailable, TransactionConflict
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import State
+from django_idempotency.transactions.request import RequestTransactions
 from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of

@@ -15,7 +15,6 @@ from django.core.management import call_command
 from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
-from django_idempotency.claims.atomic_requests import AtomicRequests
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
 from django_idempotency.conf import current
@@ -23,8 +22,9 @@ from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id
 from django_idempotency.retention import coverage
-from django_idempotency.storage.connecting import background_connection, repeat_if_broken
 from django_idempotency.storage.postgres import PostgresStore
+from django_idempotency.transactions.atomic_requests import AtomicRequests
+from django_idempotency.transactions.connecting import background_connection, repeat_if_broken
 from tests.support.backends import on_mariadb, on_sqlite
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.laboratory import SQLITE_IS_LOCKED

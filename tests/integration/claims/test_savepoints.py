@@ -13,7 +13,6 @@ from psycopg.pq import TransactionStatus
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction
 from django_idempotency.core.fingerprint import Content, EmptyBody
@@ -21,10 +20,11 @@ from django_idempotency.core.states import Verdict
 from django_idempotency.internals.django.db import cannot_commit, within_test_case
 from django_idempotency.internals.django.db_savepoints import NestedSavepoint, SentSavepoint
 from django_idempotency.internals.psycopg import awaits_begin
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.errors import transient_cause
 from django_idempotency.storage.round_trips import savepoint_on
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.errors import transient_cause
+from django_idempotency.transactions.request import RequestTransactions
+from django_idempotency.transactions.state import transaction_on
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
 

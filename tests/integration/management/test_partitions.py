@@ -14,7 +14,7 @@ from django.core.management.base import CommandError
 from django_idempotency.retention import coverage
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import read_intervals
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from tests.support.laboratory import LaboratoryFile
 
 pytestmark = pytest.mark.wide

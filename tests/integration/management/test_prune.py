@@ -12,7 +12,7 @@ from django.core.management.base import CommandError
 
 from django_idempotency.management import prune as command
 from django_idempotency.retention import removal
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from tests.support.keys import Keys, new_claim
 from tests.support.laboratory import LaboratoryFile, empty
 from tests.support.partitions import expire_in, is_there, make_past, past

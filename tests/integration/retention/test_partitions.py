@@ -16,7 +16,6 @@ from django.test.utils import CaptureQueriesContext
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import KeyReused, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
@@ -25,7 +24,8 @@ from django_idempotency.core.states import Verdict
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.coverage import is_covered, make_ahead, make_in_emergency
 from django_idempotency.retention.intervals import Interval, find_missing, reach_of
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.request import RequestTransactions
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim
 from tests.support.modes import TRANSACTIONAL

@@ -15,8 +15,8 @@ from django_idempotency.retention import partitions, pruning, removal
 from django_idempotency.retention.coverage import make_ahead, make_in_emergency
 from django_idempotency.retention.partitions import list_partitions
 from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.transaction_state import transaction_on
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.state import transaction_on
 from tests.support.crowds import Crowd
 from tests.support.keys import Keys, new_claim, rival_of
 from tests.support.partitions import (

@@ -6,7 +6,7 @@ import pytest
 
 from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import create_partitions, read_intervals
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from tests.support.crowds import Crowd
 from tests.support.keys import Keys
 

@@ -11,10 +11,8 @@ from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.checks import check_databases
-from django_idempotency.claims.atomic_requests import AtomicRequests
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import BrokenTransaction, LeaseLost, StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
@@ -25,9 +23,11 @@ from django_idempotency.monitoring.history import add_counts
 from django_idempotency.retention import forgetting, pruning
 from django_idempotency.storage import galera, staged_tasks
 from django_idempotency.storage.backlog import list_due
-from django_idempotency.storage.connecting import drop_if_broken, own_connection
-from django_idempotency.storage.errors import is_connection_failure, transient_cause
-from django_idempotency.storage.transaction_state import require_same_transaction
+from django_idempotency.transactions.atomic_requests import AtomicRequests
+from django_idempotency.transactions.connecting import drop_if_broken, own_connection
+from django_idempotency.transactions.errors import is_connection_failure, transient_cause
+from django_idempotency.transactions.request import RequestTransactions
+from django_idempotency.transactions.state import require_same_transaction
 from tests.support.backends import on_mariadb
 from tests.support.crowds import Crowd
 from tests.support.inside_command import run_inside

@@ -10,7 +10,6 @@ from django.db import connections
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
-from django_idempotency.claims.transactions import RequestTransactions
 from django_idempotency.conf import current
 from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.fingerprint import Content, EmptyBody
@@ -18,6 +17,7 @@ from django_idempotency.core.states import Verdict
 from django_idempotency.retention import coverage
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.portable import PortableStore
+from django_idempotency.transactions.request import RequestTransactions
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import LaboratoryFile
 from tests.support.modes import TRANSACTIONAL

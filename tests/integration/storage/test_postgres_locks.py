@@ -10,8 +10,8 @@ from django.db import OperationalError, connections
 
 from django_idempotency.claims import renewal
 from django_idempotency.core.states import Sealing, State, Verdict
-from django_idempotency.storage.connecting import own_connection
-from django_idempotency.storage.errors import sqlstate
+from django_idempotency.transactions.connecting import own_connection
+from django_idempotency.transactions.errors import sqlstate
 from tests.support import claim_paths
 from tests.support.keys import BEGUN, CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import doctor

@@ -9,7 +9,7 @@ import pytest
 from django.db import DataError, Error, OperationalError, connections
 
 from django_idempotency.core.states import Sealing, Verdict
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from tests.support import claim_paths
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 

@@ -11,7 +11,7 @@ from django.db import IntegrityError, InternalError, OperationalError, connectio
 from django.db.backends.postgresql.base import ServerBindingCursor
 
 from django_idempotency.core.states import Sealing, State, Verdict
-from django_idempotency.storage.errors import sqlstate
+from django_idempotency.transactions.errors import sqlstate
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 
 from .postgres_helpers import LOCK_NOT_AVAILABLE, THREE_DAYS, attach, missing, owner, rival

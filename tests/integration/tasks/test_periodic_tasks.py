@@ -19,7 +19,7 @@ from django_idempotency.monitoring import counting
 from django_idempotency.recovery import sweeping
 from django_idempotency.retention import coverage, removal
 from django_idempotency.schedules import beat_schedule
-from django_idempotency.storage.connecting import own_connection
+from django_idempotency.transactions.connecting import own_connection
 from tests.support.keys import Keys, new_claim
 from tests.support.laboratory import empty
 from tests.support.outside import held, takes_no_keys

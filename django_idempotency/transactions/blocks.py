@@ -17,11 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..core.errors import BrokenTransaction
 from ..internals.django import db
 from ..internals.django.db_savepoints import Savepoint, SentSavepoint
-from ..storage.transaction_state import (
-    close_if_left_open,
-    is_busy,
-    release_savepoint,
-)
+from .state import close_if_left_open, is_busy, release_savepoint
 
 
 class Block:

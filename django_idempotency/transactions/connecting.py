@@ -18,7 +18,7 @@ from ..core.errors import TransactionConflict
 from ..core.processes import per_process
 from ..internals.django import db
 from .errors import is_too_many_connections, leaves_connection_usable
-from .transaction_state import has_lost_connection
+from .state import has_lost_connection
 
 Result = TypeVar("Result")
 

@@ -8,10 +8,10 @@ from functools import partial
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django.db_patches import Patches
-from ..storage.advisory_locks import LockKeeper
-from ..storage.connecting import connect_outside_transaction
-from ..storage.resets import Resets
-from .transactions import RequestTransactions
+from .advisory_locks import LockKeeper
+from .connecting import connect_outside_transaction
+from .request import RequestTransactions
+from .resets import Resets
 
 
 class ConnectionGuards:

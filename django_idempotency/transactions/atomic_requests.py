@@ -15,18 +15,11 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..conf import current
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
-from ..storage.connecting import drop_if_read_only
-from ..storage.transaction_state import (
-    check_constraints,
-    close_if_left_open,
-    is_begun,
-    is_used,
-    mark_beginning,
-    require_same_transaction,
-)
 from .blocks import Block, explain_autocommit, refuse_outer_block
+from .connecting import drop_if_read_only
 from .on_commit import defer_hooks
-from .transactions import RequestTransactions
+from .request import RequestTransactions
+from .state import check_constraints, close_if_left_open, is_begun, is_used, mark_beginning, require_same_transaction
 
 
 class AtomicRequests(RequestTransactions):

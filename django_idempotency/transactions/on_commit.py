@@ -15,9 +15,7 @@ from ..core.request_outcomes import RequestOutcome
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..signals import report
-from ..storage.transaction_state import (
-    find_last_commit,
-)
+from .state import find_last_commit
 
 logger = logging.getLogger("django_idempotency")
 

@@ -13,13 +13,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import StoreUnavailable
 from ..internals.django import db
-from ..storage.errors import is_temporary
-from ..storage.transaction_state import (
-    mark_beginning,
-    require_commit,
-)
 from .blocks import Block, refuse_outer_block
+from .errors import is_temporary
 from .on_commit import isolate_hooks
+from .state import mark_beginning, require_commit
 
 logger = logging.getLogger("django_idempotency")
 

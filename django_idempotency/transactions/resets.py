@@ -19,7 +19,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
-from .transaction_state import execute_unwrapped
+from .state import execute_unwrapped
 
 logger = logging.getLogger("django_idempotency")
 

@@ -20,7 +20,7 @@ from ..internals.django import db
 from ..internals.psycopg import UNKNOWN, status_of
 from ..notices import warn_once
 from .errors import find_first_failure, is_temporary, sqlstate
-from .transaction_state import is_begun
+from .state import is_begun
 
 logger = logging.getLogger("django_idempotency")
 
