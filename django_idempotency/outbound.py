@@ -6,12 +6,12 @@ import sys
 from collections.abc import Callable, Collection
 from typing import Any
 
-from .claims.hold_reasons import TurnedAway
-from .claims.mistakes import REFUSED_CREDENTIALS, blames_request
 from .core.causes import Cause
 from .core.errors import LoggableError
 from .internals.http_clients import has_failed_to_connect, has_failed_to_prepare
 from .operations import Declined, NotExecuted
+from .operations.hold_reasons import TurnedAway
+from .operations.mistakes import REFUSED_CREDENTIALS, blames_request
 
 __all__ = ["send_request"]
 

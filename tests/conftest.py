@@ -215,7 +215,7 @@ def admin_user(db, django_user_model):
 @pytest.fixture
 def no_operations() -> Iterator[None]:
     """Only the operations that the test declares."""
-    from django_idempotency.core.operations import registry
+    from django_idempotency.operations.definitions import registry
     from django_idempotency.recovery.sweeping import load_operations
 
     load_operations()  # What is imported while they are hidden would be hidden for good.

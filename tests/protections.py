@@ -119,16 +119,20 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("claims/claiming.py", "if record.lease_left is not None and record.lease_left > 0:", "if False:"),
         Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),
     ),
-    "review": (Edit("claims/claiming.py", "if record.needs_review:", "if False:"),),
-    "announcement of a call": (Edit("claims/phased.py", "self.record(before.with_step(call))\n        if", "if"),),
+    "review": (Edit("operations/claim.py", "if record.needs_review:", "if False:"),),
+    "announcement of a call": (Edit("operations/claim.py", "self.record(before.with_step(call))\n        if", "if"),),
     "doubt of an earlier attempt": (Edit("operations/calls.py", "if call.has_earlier_doubt:", "if False:"),),
     "recovery beside retries": (
         Edit("operations/resolving.py", "found = _look_up(", "found = None if is_retry else _look_up("),
-        Edit("claims/claiming.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),
+        Edit("operations/claim.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),
     ),
     "canceled intent": (Edit("stripe/outcomes.py", 'if found["status"] == "canceled":', "if False:"),),
     "derived key": (
-        Edit("core/derivation.py", "framed_digest(_PURPOSE, *parts.values())", '__import__("secrets").token_bytes(32)'),
+        Edit(
+            "operations/derivation.py",
+            "framed_digest(_PURPOSE, *parts.values())",
+            '__import__("secrets").token_bytes(32)',
+        ),
     ),
     "isolation check": (
         Edit(CLAIM, "IF current_setting('transaction_isolation') <> 'read committed' THEN", "IF false THEN"),

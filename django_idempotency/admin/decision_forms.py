@@ -12,10 +12,10 @@ from django.contrib import messages
 from django.http import HttpRequest
 from django.utils.translation import gettext as _, gettext_lazy, pgettext_lazy
 
-from ..core.operations import Happened
 from ..core.states import ClaimVersion, IdempotencyMode
 from ..core.values.documents import NotStorable, as_document
 from ..operations.answers import WITHOUT_CONTENT
+from ..operations.definitions import Happened
 from ..recovery import decisions
 from ..recovery.display import ON_SCREEN
 from ..recovery.settling import SweepOutcome, SweptClaim

@@ -12,8 +12,8 @@ from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
-from ..claims.hold_reasons import describe
 from ..core.errors import IdempotencyError
+from ..operations.hold_reasons import describe
 from ..recovery.decisions import Refusal, Refused
 from ..recovery.display import (
     describe_caller,

@@ -18,9 +18,9 @@ from django.db.models import UUIDField
 from django.http import HttpRequest
 from django.urls import reverse
 
-from ..core.operations import registry
 from ..core.progress import StepKind
 from ..core.scope import endpoint_of
+from ..operations.definitions import registry
 from ..recovery.display import describe_request
 from ..scopes import have_tenants_schemas
 from ..storage.schema import is_missing

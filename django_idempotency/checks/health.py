@@ -17,13 +17,13 @@ from django.db.models import Count, F, Max, Min, Q
 from django.db.models.lookups import GreaterThan
 
 from ..conf import current
-from ..core.open_calls import overdue
 from ..core.progress import Progress
 from ..core.states import State
 from ..core.wording import in_words, number_of
-from ..discovery.operations import load_operations
 from ..models import IdempotencyKey
 from ..monitoring import history
+from ..operations.discovery import load_operations
+from ..operations.open_calls import overdue
 from ..outbox.resending import count_overdue
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now

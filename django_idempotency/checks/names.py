@@ -12,11 +12,11 @@ from django.utils.module_loading import autodiscover_modules
 from ..conf import current
 from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..core.scope import WITHOUT_KEY
-from ..discovery.operations import load_operations
 from ..discovery.protections import drf_inspection, protections_of
 from ..discovery.views import views_in_use
 from ..functions import registered_names
 from ..monitoring import history
+from ..operations.discovery import load_operations
 from ..retention.chunks import latest
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now

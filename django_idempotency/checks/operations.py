@@ -9,9 +9,9 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 
 from ..conf import current
-from ..core.operations import CallOptions, Definition
 from ..core.wording import spell_duration
-from ..discovery.operations import load_operations
+from ..operations.definitions import CallOptions, Definition
+from ..operations.discovery import load_operations
 from .ids import build_message
 
 

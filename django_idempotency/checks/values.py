@@ -21,8 +21,8 @@ from ..core.values.classes import can_rebuild, is_pydantic
 from ..core.values.codec import KEPT_IN_CLASSES
 from ..core.values.money import find_money_type
 from ..core.values.registry import class_named, find_class_name, find_functions
-from ..discovery.operations import load_operations
 from ..functions import registered_functions
+from ..operations.discovery import load_operations
 from .ids import build_message
 from .occasions import Occasion, find_occasion
 

@@ -1,9 +1,11 @@
 """Claim the key of a request, and seal or release it after the handler.
 
 ``claiming.claim_key()`` returns the recorded response, or a claim that this request owns. Each mode has its own
-``Claim`` subclass (in ``atomic``, ``leased`` and ``phased``), which decides what shares a transaction. The first two
-end through ``transactional``.
+``Claim`` subclass, which decides what shares a transaction. Those in ``atomic`` and ``leased`` end through
+``transactional``. That of PHASED mode is in ``operations``.
 
 The *handler* is the protected view or function, and *project code* is any code of the Django project that uses this
 package. Nothing here depends on HTTP.
 """
+
+__path__.append(f"{__path__[0]}/../compat/modules/claims")  # Pickled errors name the modules that they were in.

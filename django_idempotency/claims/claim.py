@@ -16,6 +16,7 @@ from django.db import Error as DatabaseFailure, IntegrityError, connections
 
 from ..core.errors import (
     BrokenTransaction,
+    Held,
     IdempotencyError,
     InProgress,
     LeaseLost,
@@ -120,6 +121,9 @@ class Claim:
     interruption: Exception | None = None
     """If it is set when the handler or a phase returns, it is raised, and their writes are rolled back."""
 
+    sealed: RecordedResponse | None = None
+    """The response to send, if an operation has sealed it while the view runs."""
+
     is_over = False
     """Whether its transactions have ended."""
 
@@ -158,6 +162,11 @@ class Claim:
     def try_claim(self) -> ClaimAnswer:
         """Claim the key, or return the record that already exists for it."""
         raise NotImplementedError
+
+    def require_resumable(self, record: Record) -> None:
+        """:raises Held: an operation has begun under the key, and this request cannot resume it."""
+        if record.progress is not None:
+            raise Held
 
     def take_over(self, record: Record) -> bool:
         """Take over a claim whose lease has expired. Return ``False`` if somebody else was faster."""

@@ -10,21 +10,19 @@ import logging
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from math import ceil, inf
+from math import ceil
 from time import monotonic, sleep
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
-from django.utils.module_loading import autodiscover_modules
 
 from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
 from ..core.fingerprint import KEYED_SCHEME, SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
+from ..core.headers import PACKED_BY
 from ..core.keys import record_id
-from ..core.open_calls import wait_before_retry, wait_for_sweeper
-from ..core.operations import registry
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import endpoint_of
@@ -33,7 +31,7 @@ from ..encryption import require_key
 from ..failpoints import hit_failpoint
 from ..models import IdempotencyKey
 from ..retention import coverage
-from ..storage import Store, store_for
+from ..storage import store_for
 from ..storage.dialects import Now
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
@@ -43,17 +41,10 @@ from ..transactions.request import RequestTransactions
 from ..transactions.state import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
+from .hooks import PHASED_CLAIM, UNPACK_BY_OPERATION, load_hook
 from .leased import LeasedClaim
-from .packing import unpack_by_operation
-from .phased import PhasedClaim
 
 logger = logging.getLogger("django_idempotency")
-
-CLAIMS: dict[IdempotencyMode, type[AtomicClaim | LeasedClaim | PhasedClaim]] = {
-    IdempotencyMode.ATOMIC: AtomicClaim,
-    IdempotencyMode.LEASED: LeasedClaim,
-    IdempotencyMode.PHASED: PhasedClaim,
-}
 
 _POLL_INTERVAL = 0.1
 """Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
@@ -105,7 +96,7 @@ def claim_key(
     alias = database_for(policy, request.scope)
     row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
-    attempt = CLAIMS[policy.mode](store_for(alias), row, policy, transactions, reporter)
+    attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
         attempt.guards.prevent_reconnects()
@@ -140,6 +131,15 @@ def claim_key(
     logger.info("%s is replayed.", row.id)
     reporter.report_arrival(RequestOutcome.REPLAYED)
     return replay
+
+
+def _find_claim_class(mode: IdempotencyMode) -> type[Claim]:
+    if mode is IdempotencyMode.ATOMIC:
+        return AtomicClaim
+    if mode is IdempotencyMode.LEASED:
+        return LeasedClaim
+    phased: type[Claim] = load_hook(PHASED_CLAIM)
+    return phased
 
 
 def _is_inside_claim(attempt: Claim) -> bool:
@@ -222,7 +222,7 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
             attempt.transactions.commit()
             return replay
         _require_may_take_over(record, attempt.policy)
-        _check_resumable(attempt.store, record, attempt.policy)
+        attempt.require_resumable(record)
     arrival = _decide_arrival(request, attempt.policy, record)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
         if record is None:
@@ -353,7 +353,10 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
         from ..compat.records.rules import note_packing
 
         return Replay(note_packing(record.response, attempt.policy))
-    return Replay(unpack_by_operation(record.response, attempt.policy), record.mode is IdempotencyMode.PHASED)
+    response = record.response
+    if PACKED_BY in dict(response.headers):
+        response = load_hook(UNPACK_BY_OPERATION)(response, attempt.policy)
+    return Replay(response, record.mode is IdempotencyMode.PHASED)
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
@@ -412,28 +415,3 @@ def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:
         # and has its response within twice the time that the work takes.
         pause = max(1.0, record.age)
         raise InProgress(min(pause, record.lease_left, policy.longest_pause))
-
-
-def _check_resumable(store: Store, record: Record, policy: ResolvedPolicy) -> None:
-    """Check that this request can resume the operation that has begun under its key, if there is one.
-
-    :raises Held: it cannot, for example because a call would be sent again and could have a second effect.
-    """
-    if record.progress is None:
-        return
-    if record.progress.operation not in registry:  # The view may import it only when it runs.
-        autodiscover_modules("operations")
-    definition = registry.get(record.progress.operation)
-    if policy.mode is not IdempotencyMode.PHASED or definition is None:
-        raise Held
-    if record.needs_review:
-        raise Held  # An operator may be doing by hand what this request would do again.
-    wait = wait_for_sweeper(definition, record)
-    if (call := record.progress.awaited_call) is not None:
-        is_known = call.system in definition.systems
-        wait = max(wait, wait_before_retry(definition, call, now=store.now())) if is_known else inf
-    if wait == inf:
-        raise Held
-    left = wait + (record.lease_left or 0.0)
-    if left > 0:
-        raise Held(min(left, policy.longest_pause))

@@ -46,3 +46,7 @@ def is_header_name(name: str) -> bool:
 def may_be_replayed(name: str) -> bool:
     lowered = name.lower()
     return lowered not in NEVER_REPLAYED and not lowered.startswith(NEVER_REPLAYED_PREFIXES)
+
+
+PACKED_BY = ":packed-by"
+"""Names the operation whose codec has packed the body."""

@@ -16,12 +16,12 @@ from django.db.models import Field, Model
 from rest_framework.response import Response
 
 from ..claims.claim import find_current_claim
-from ..claims.phased import PhasedClaim
 from ..claims.reservations import Note, refuse_for
 from ..claims.slots import Slot
 from ..core.scope import endpoint_name, endpoint_of
 from ..internals.django.db import cannot_commit
 from ..notices import warn_once
+from ..operations.claim import PhasedClaim
 from ..operations.versions import ActionRow, action_row
 from .etags import PreconditionFailed, has_tag, is_tag_of_other_model
 from .objects import read_from_primary, replace_method

@@ -16,7 +16,6 @@ from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
-from ..claims.phased import PhasedClaim
 from ..core.errors import (
     IdempotencyError,
     ResponseNotStored,
@@ -221,7 +220,7 @@ class FrameworkAdapter(Reader):
         :returns: whether the error is dropped. Pass any response to ``leave`` then, which sends the sealed one.
         """
         claim = self.claim
-        if not (isinstance(error, _DJANGO_CLIENT_ERRORS) and isinstance(claim, PhasedClaim) and claim.sealed):
+        if not (isinstance(error, _DJANGO_CLIENT_ERRORS) and claim is not None and claim.sealed):
             return False
         logger.warning("%s is sealed, so the refusal of its view is not sent.", claim.row.id, exc_info=error)
         return True

@@ -12,8 +12,8 @@ from django.core.exceptions import ValidationError
 from django.db.models import Field
 
 from ..conf import current
-from ..core.derivation import derive_key
 from ..models import IdempotencyKey
+from ..operations.derivation import derive_key
 
 _CHUNK = 900  # SQLite may take only 999 parameters.
 _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-(?P<version>[0-9a-f])[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", re.IGNORECASE)

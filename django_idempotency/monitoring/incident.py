@@ -11,7 +11,7 @@ from django.db.models import Count, Min, Q
 from django.db.models.lookups import Exact, LessThanOrEqual
 
 from ..core.causes import Cause
-from ..discovery.operations import load_operations
+from ..operations.discovery import load_operations
 from ..storage import store_for
 from ..storage.ages import is_stale, needs_review, span
 from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys

@@ -1,11 +1,11 @@
 """Operations: phases and calls to other systems that can go on after a kill at any point."""
 
-from ..claims.hold_reasons import MisusedOperation
-from ..core.derivation import derive_key
-from ..core.operations import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
 from ..core.values.documents import NotStorable
 from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, NotExecuted, OperationChanged
 from .declare import Operation, operation
+from .definitions import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
+from .derivation import derive_key
+from .hold_reasons import MisusedOperation
 from .steps import Op
 from .systems import System
 

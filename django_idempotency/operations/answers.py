@@ -8,20 +8,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..claims.hold_reasons import (
-    MisusedOperation,  # noqa: F401 - pickles of 0.2.0 name it here
-    name_step,
-)
-from ..claims.packing import note_operation
 from ..core.causes import Cause
 from ..core.errors import LoggableError, NeedsReview, without_arguments
-from ..core.operations import CallOptions, Definition
 from ..core.policy import ResolvedPolicy
 from ..core.progress import Step
 from ..core.states import RecordedResponse
 from ..core.values.codec import Encoded, as_stored, decode, encode
 from ..core.values.documents import NotStorable
 from ..core.wording import spell_duration
+from .definitions import CallOptions, Definition
+from .hold_reasons import (
+    MisusedOperation,  # noqa: F401 - pickles of 0.2.0 name it here
+    name_step,
+)
+from .packing import note_operation
 
 WITHOUT_CONTENT = frozenset({204, 205, 304})
 """The statuses of responses that have no body."""

@@ -10,11 +10,7 @@ from typing import Any
 from django.db import connections
 
 from ..awaiting import awaited
-from ..claims.hold_reasons import UnansweredCall, UnexecutedCall, explain_giving_up
-from ..claims.phased import PhasedClaim
 from ..core.errors import OutcomeUnknown
-from ..core.open_calls import find_backoff, time_until_given_up
-from ..core.operations import CallOptions
 from ..core.progress import RESULT_NOT_STORABLE, Progress, Step
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
@@ -25,6 +21,10 @@ from ..internals.django.db import within_test_case
 from ..signals import report
 from ..transactions.state import is_autocommit_off
 from .answers import CallInTransaction, Declined, MayNotSendAgain, NotExecuted, ResultNotStorable
+from .claim import PhasedClaim
+from .definitions import CallOptions
+from .hold_reasons import UnansweredCall, UnexecutedCall, explain_giving_up
+from .open_calls import find_backoff, time_until_given_up
 
 logger = logging.getLogger("django_idempotency")
 

@@ -11,10 +11,7 @@ from asgiref.sync import iscoroutinefunction
 
 from ..claims.claim import find_current_claim
 from ..claims.claiming import database_for
-from ..claims.hold_reasons import MisusedOperation
-from ..claims.phased import PhasedClaim
 from ..conf import current
-from ..core.operations import CallOptions, Definition, Resolver, register
 from ..core.policy import (
     IdempotencyPolicy,
     PolicyError,
@@ -25,6 +22,9 @@ from ..core.policy import (
 )
 from ..core.states import IdempotencyMode
 from .answers import Answer
+from .claim import PhasedClaim
+from .definitions import CallOptions, Definition, Resolver, register
+from .hold_reasons import MisusedOperation
 from .run import run
 from .steps import Op
 from .systems import System, check_callable, check_duration

@@ -10,12 +10,7 @@ from typing import cast
 from django.db import connections
 
 from ..awaiting import awaited
-from ..claims.hold_reasons import MisusedOperation, NotKnownYet, Origin, UndecidableCall, build_reason, name_step
-from ..claims.mistakes import find_cause
-from ..claims.phased import PhasedClaim
 from ..core.causes import Cause
-from ..core.open_calls import NextStep, decide_next_step
-from ..core.operations import Definition, DidNotHappen, Happened, RecordWithCall, Resolution, Resolver, Unknown
 from ..core.progress import Step
 from ..core.states import Record
 from ..core.values.codec import as_stored
@@ -24,6 +19,11 @@ from ..failpoints import hit_failpoint
 from ..transactions.connecting import repeat_if_broken
 from .answers import ResultNotStorable, refuse_resend
 from .calls import refuse_transactions
+from .claim import PhasedClaim
+from .definitions import Definition, DidNotHappen, Happened, RecordWithCall, Resolution, Resolver, Unknown
+from .hold_reasons import MisusedOperation, NotKnownYet, Origin, UndecidableCall, build_reason, name_step
+from .mistakes import find_cause
+from .open_calls import NextStep, decide_next_step
 
 logger = logging.getLogger("django_idempotency")
 

@@ -7,18 +7,18 @@ from contextlib import nullcontext
 from copy import deepcopy
 from typing import Any
 
-from ..claims.hold_reasons import LostPhases, MisusedOperation
-from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
 from ..core.errors import NeedsReview, OutcomeUnknown
-from ..core.operations import Definition
 from ..core.progress import Progress, StepKind
 from ..core.values.codec import as_stored
 from ..core.values.documents import NotStorable
 from .answers import RUN, Answer, Declined, OperationChanged, ResultNotStorable
+from .claim import PhasedClaim
 from .context import note_locale, note_schemas, restored_context
+from .definitions import Definition
+from .hold_reasons import LostPhases, MisusedOperation
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
 from .terms import note_terms

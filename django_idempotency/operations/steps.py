@@ -15,14 +15,9 @@ from functools import partial
 from inspect import iscoroutine
 from typing import Any
 
-from ..claims.hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
-from ..claims.phased import PhasedClaim
-from ..core.derivation import derive_key
 from ..core.errors import LoggableError, OutcomeUnknown
 from ..core.fingerprint import SCHEME_OF_FORMAT_1
 from ..core.headers import GIVEN_UP, is_header_name, may_be_replayed
-from ..core.open_calls import may_send_again, overdue
-from ..core.operations import CallOptions, Definition, UnknownCode
 from ..core.progress import Progress, Step, StepKind
 from ..core.states import RecordedResponse
 from ..core.values.codec import as_stored
@@ -41,6 +36,11 @@ from .answers import (
     refuse_resend,
 )
 from .calls import attempt_call, refuse_transactions
+from .claim import PhasedClaim
+from .definitions import CallOptions, Definition, UnknownCode
+from .derivation import derive_key
+from .hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
+from .open_calls import may_send_again, overdue
 from .systems import System
 from .terms import NAMESPACE
 from .versions import BeforeSeal

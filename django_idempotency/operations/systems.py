@@ -7,8 +7,8 @@ from datetime import timedelta
 from types import EllipsisType
 from typing import Any
 
-from ..core.operations import CallOptions, Resolver
 from ..core.policy import PolicyError, boolean, duration, text
+from .definitions import CallOptions, Resolver
 
 check_duration = duration(minimum=timedelta(milliseconds=1))
 

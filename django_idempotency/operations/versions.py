@@ -16,12 +16,12 @@ from uuid import UUID
 
 from django.db import Error as DatabaseFailure
 
-from ..claims.phased import PhasedClaim
 from ..claims.reservations import LONGEST_OPERATION, Note, Reservation, find_claims, refuse_for
 from ..claims.watched_rows import WatchedRow
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
 from .answers import is_of_function
+from .claim import PhasedClaim
 from .terms import RESERVATION
 
 BeforeSeal = Callable[[int], None]

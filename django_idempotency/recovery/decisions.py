@@ -18,14 +18,14 @@ from django.db import connections, transaction
 from ..conf import current
 from ..core.causes import Cause, Reason
 from ..core.contexts import contextmanager
-from ..core.operations import Happened
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimVersion, IdempotencyMode, Record, State
 from ..core.values.documents import as_document
-from ..discovery.operations import definition_of, load_operations
 from ..internals.asgiref import shield_coroutines
 from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
+from ..operations.definitions import Happened
+from ..operations.discovery import definition_of, load_operations
 from ..operations.versions import raising_version
 from ..storage import Store, store_for
 from ..transactions.state import mark_beginning, require_commit

@@ -24,13 +24,13 @@ from django.db.models import Q, QuerySet
 from django.db.models.functions import Length
 
 from ..conf import current
-from ..core.derivation import derive_key
 from ..core.keys import record_id
 from ..core.pasted import as_id, tidy
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
 from ..monitoring.accounting import looks_derived
+from ..operations.derivation import derive_key
 from ..retention import chunks
 from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages

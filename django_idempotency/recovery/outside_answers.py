@@ -11,14 +11,14 @@ from uuid import UUID, uuid4
 
 from django.db import transaction
 
-from ..claims.phased import token_after_answer
 from ..conf import current
 from ..core.errors import InProgress
-from ..core.operations import Happened, RecordWithCall
 from ..core.pasted import as_id
 from ..core.states import Record
 from ..core.values.codec import as_stored
 from ..internals.asgiref import shield_coroutines
+from ..operations.claim import token_after_answer
+from ..operations.definitions import Happened, RecordWithCall
 from ..storage import Store, store_for
 from ..storage.backlog import find_by_open_call
 from ..transactions.state import find_last_commit

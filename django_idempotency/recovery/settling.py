@@ -18,20 +18,20 @@ from uuid import UUID, uuid4
 from django.db import Error as DatabaseFailure, connections
 
 from ..claims.claim import current_claim
-from ..claims.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, describe, locate
-from ..claims.phased import PhasedClaim
 from ..conf import current
 from ..core.causes import Cause, Reason, note_killed_sweeps, read_killed_sweeps, read_reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown
-from ..core.open_calls import time_until_overdue
-from ..core.operations import Definition, UnknownCode
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
 from ..core.states import ClaimRow, IdempotencyMode, Record, RecordedResponse
-from ..discovery.operations import definition_of
 from ..failpoints import hit_failpoint
 from ..operations.answers import NotExecuted
+from ..operations.claim import PhasedClaim
+from ..operations.definitions import Definition, UnknownCode
+from ..operations.discovery import definition_of
+from ..operations.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall, describe, locate
+from ..operations.open_calls import time_until_overdue
 from ..operations.run import run
 from ..operations.terms import restore_terms
 from ..operations.versions import raise_version_of_mark

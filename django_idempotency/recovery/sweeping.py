@@ -26,9 +26,9 @@ from django.db import Error as DatabaseFailure, connections
 from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import Record
-from ..discovery.operations import load_operations
 from ..internals.django import db
 from ..monitoring import history
+from ..operations.discovery import load_operations
 from ..outbox.resending import resend_overdue
 from ..outbox.sending import send_due
 from ..signals import report

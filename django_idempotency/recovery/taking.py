@@ -7,9 +7,9 @@ import time
 from uuid import UUID
 
 from ..conf import current
-from ..core.operations import CallOptions
 from ..core.states import Record
-from ..discovery.operations import load_operations
+from ..operations.definitions import CallOptions
+from ..operations.discovery import load_operations
 from ..storage import backlog, store_for
 
 _LOOK_EVERY = 2.0

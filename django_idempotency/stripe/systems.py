@@ -13,7 +13,6 @@ import stripe
 from django.core.exceptions import ImproperlyConfigured
 from django.views.decorators.debug import sensitive_variables
 
-from ..core.operations import CallOptions
 from ..operations import (
     Declined,
     DidNotHappen,
@@ -25,6 +24,7 @@ from ..operations import (
     Resolution,
     System,
 )
+from ..operations.definitions import CallOptions
 from ..recovery import answer_call
 from .deletions import delete_again, is_deletion
 from .events import find_answering_event, read_event

@@ -12,9 +12,9 @@ from unittest.mock import patch
 from ..awaiting import awaited
 from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
-from ..core.operations import DidNotHappen, Happened, Resolver, Unknown, registry
 from ..core.values.codec import as_stored
 from ..operations import Declined, Op
+from ..operations.definitions import DidNotHappen, Happened, Resolver, Unknown, registry
 from ..operations.resolving import ask_resolver
 
 

@@ -12,7 +12,6 @@ from django.db import connections
 from django.db.models import F
 
 from ..claims.claiming import KeyedRequest
-from ..claims.hold_reasons import UnansweredCall, UnexecutedCall
 from ..conf import current
 from ..core.errors import OutcomeUnknown
 from ..core.fingerprint import Content, JsonBody
@@ -23,6 +22,7 @@ from ..functions import run_under_key
 from ..models import Deadline
 from ..operations import Answer, Operation
 from ..operations.answers import RUN, read_body
+from ..operations.hold_reasons import UnansweredCall, UnexecutedCall
 from ..recovery.settling import SweptClaim, sweep_claim
 from ..storage import store_for
 from ..storage.ages import claims_in_flight, needs_review

@@ -13,10 +13,10 @@ from django.utils.timezone import now
 
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.keys import record_id
-from django_idempotency.core.operations import Happened
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import Happened
 from django_idempotency.recovery.outside_answers import answer_call
 from django_idempotency.recovery.sweeping import SweepOutcome, sweep
 

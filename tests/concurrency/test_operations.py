@@ -16,9 +16,9 @@ from django.utils import timezone
 from django_idempotency.claims.claim import current_claim
 from django_idempotency.claims.renewal import _renewer
 from django_idempotency.core.errors import InProgress, LeaseLost, OutcomeUnknown
-from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from example_project.payments import ledger

@@ -11,9 +11,9 @@ from django.utils import timezone
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.claims.claim import current_claim
-from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 
 from .site import Handling, effect

@@ -18,10 +18,10 @@ from django.test.utils import CaptureQueriesContext
 
 from django_idempotency import Decision, IdempotencyMode, OutcomeRules
 from django_idempotency.core.errors import BrokenTransaction
-from django_idempotency.core.operations import registry
 from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions
 from example_project.payments.models import Transfer
 from tests.support.keys import Keys, new_claim

@@ -15,9 +15,9 @@ from django.db import OperationalError, connection, connections, transaction
 from django.utils import timezone
 
 from django_idempotency import IdempotencyMode, signals
-from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.storage import store_for
 from tests.support.crowds import Crowd
 from tests.support.leases import let_leases_lapse

@@ -12,9 +12,9 @@ from rest_framework.permissions import BasePermission
 from rest_framework.response import Response
 
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy
-from django_idempotency.core.operations import registry
 from django_idempotency.keys import from_body, from_header
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import registry
 from tests.support.multipart import multipart
 
 from .site import Handling, assert_replays, effect, problem, records, rows

@@ -14,11 +14,10 @@ from rest_framework.response import Response
 from rest_framework.views import exception_handler
 
 from django_idempotency import BodyCodec, IdempotencyMode
-from django_idempotency.claims import claiming
 from django_idempotency.core.errors import KeyReused
-from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.operations import Declined, MisusedOperation, derive_key, operation
+from django_idempotency.operations import Declined, MisusedOperation, claim as operation_claim, derive_key, operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
@@ -366,7 +365,7 @@ def test_a_fresh_worker_imports_the_operation_that_it_must_resume(site, monkeypa
     put_up(site, viewset, lambda call: Reply(called().status))
     assert site.send().status_code == 503
     modules = {"operations": {name: registry.pop(name)}}
-    monkeypatch.setattr(claiming, "autodiscover_modules", lambda module: registry.update(modules[module]))
+    monkeypatch.setattr(operation_claim, "autodiscover_modules", lambda module: registry.update(modules[module]))
     assert site.send().status_code == 201
 
 

@@ -8,11 +8,11 @@ from django.http import JsonResponse
 from django.test import RequestFactory
 
 from django_idempotency import IdempotencyMode, functions
-from django_idempotency.core.operations import registry
 from django_idempotency.core.values.registry import _types
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import registry
 
 
 @pytest.fixture(autouse=True)

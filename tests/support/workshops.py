@@ -15,13 +15,13 @@ from django.db import OperationalError, connections
 from django.utils import timezone
 
 from django_idempotency import functions
-from django_idempotency.core.derivation import derive_key
 from django_idempotency.core.keys import record_id
-from django_idempotency.core.operations import registry
 from django_idempotency.core.states import ClaimRow, IdempotencyMode, Record
 from django_idempotency.functions import once
 from django_idempotency.models import Deadline, IdempotencyKey
 from django_idempotency.operations import Answer, Operation, operation
+from django_idempotency.operations.definitions import registry
+from django_idempotency.operations.derivation import derive_key
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome, SweptClaim
 from django_idempotency.storage import Store, store_for

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, strategies as st
 
-from django_idempotency.core.derivation import derive_key
+from django_idempotency.operations.derivation import derive_key
 
 VECTORS = json.loads(Path(__file__).with_name("vectors").joinpath("derived_keys.json").read_text(encoding="utf-8"))
 

@@ -8,10 +8,7 @@ from datetime import timedelta
 import pytest
 
 from django_idempotency import BodyCodec, IdempotencyMode, IdempotencyPolicy, OutcomeRules
-from django_idempotency.claims.hold_reasons import UnansweredCall, UnfinishedOperation, describe
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.open_calls import may_send_again, overdue
-from django_idempotency.core.operations import registry
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.core.progress import Step, StepKind
 from django_idempotency.operations import (
@@ -23,6 +20,9 @@ from django_idempotency.operations import (
     Unknown,
     operation,
 )
+from django_idempotency.operations.definitions import registry
+from django_idempotency.operations.hold_reasons import UnansweredCall, UnfinishedOperation, describe
+from django_idempotency.operations.open_calls import may_send_again, overdue
 
 pytestmark = pytest.mark.usefixtures("no_operations")
 

@@ -6,11 +6,11 @@ from dataclasses import replace
 from typing import NoReturn
 from uuid import UUID
 
-from ...core.derivation import derive_key
 from ...core.errors import KeyReused
 from ...core.headers import PACKED
 from ...core.policy import ResolvedPolicy
 from ...core.states import RecordedResponse
+from ...operations.derivation import derive_key
 
 
 def derive_key_of_format_1(scope: str, key: str, step: str) -> str:

@@ -20,8 +20,8 @@ from rest_framework.decorators import api_view
 from rest_framework.response import Response
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.core.operations import registry
 from django_idempotency.drf import idempotent
+from django_idempotency.operations.definitions import registry
 from django_idempotency.outbound import send_request
 from django_idempotency.signatures import StripeSignature
 from django_idempotency.stripe import Stripe

@@ -11,9 +11,9 @@ from django.core.management import CommandError, call_command
 from django.utils import timezone
 
 from django_idempotency.admin import key_pages
-from django_idempotency.core.derivation import derive_key
 from django_idempotency.core.fingerprint import SCHEME_OF_TOMBSTONES
 from django_idempotency.discovery.endpoints import find_webhook_endpoints
+from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
 from tests.support.records import held
 

@@ -20,10 +20,10 @@ from django.utils import timezone
 from django_idempotency.checks import check_databases, health as judged
 from django_idempotency.checks.health import HEALTH
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.core.operations import registry
 from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.management.reports import NEEDS_ATTENTION
 from django_idempotency.models import IdempotencyKey, OutcomeCount
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome, load_operations
 from django_idempotency.retention.partitions import create_partitions, list_partitions

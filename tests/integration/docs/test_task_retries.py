@@ -23,9 +23,9 @@ from django.utils import timezone
 from rest_framework import viewsets
 
 from django_idempotency import functions
-from django_idempotency.core.operations import registry
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations.definitions import registry
 from django_idempotency.outbox import staging
 from django_idempotency.outbox.sending import Patience
 from django_idempotency.tasks import IdempotentTask

@@ -23,9 +23,9 @@ from django.urls import reverse
 
 from django_idempotency import failpoints
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
-from django_idempotency.core.operations import registry
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.signals import RequestOutcome
 from example_project.demo.processor import Fault

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from django_idempotency.core.errors import Held, OutcomeUnknown
-from django_idempotency.core.operations import registry
 from django_idempotency.core.states import ClaimVersion
 from django_idempotency.operations import MisusedOperation, OperationChanged
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions
 from django_idempotency.recovery.sweeping import SweepOutcome
 

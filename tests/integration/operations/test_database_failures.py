@@ -305,7 +305,7 @@ def test_no_step_runs_on_a_connection_that_does_not_know_the_tenant(workshop, mo
             ask()
         return op.finish(ask)
 
-    for module in ("claims.phased", "operations.calls"):
+    for module in ("operations.claim", "operations.calls"):
         monkeypatch.setattr(f"django_idempotency.{module}.hit_failpoint", reach)
     called = workshop.declare(pay)
     with pytest.raises(OutcomeUnknown):

@@ -15,12 +15,12 @@ from django.utils import timezone
 
 from django_idempotency import BodyCodec
 from django_idempotency.core.errors import Held, LeaseLost, OutcomeUnknown
-from django_idempotency.core.operations import registry
 from django_idempotency.core.scope import endpoint_of
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, State
 from django_idempotency.models import IdempotencyKey, OldestInFlight
 from django_idempotency.monitoring import history
 from django_idempotency.operations import Happened, Unknown
+from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions, sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from tests.support.backends import on_both_stores, on_postgres

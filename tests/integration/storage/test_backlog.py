@@ -6,10 +6,10 @@ from uuid import UUID, uuid4
 import pytest
 from django.db import connections
 
-from django_idempotency.core.operations import Happened
 from django_idempotency.core.progress import Progress, Step, StepKind
 from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.models import Deadline, IdempotencyKey
+from django_idempotency.operations.definitions import Happened
 from django_idempotency.recovery.outside_answers import answer_call
 from django_idempotency.storage import backlog
 from django_idempotency.storage.layouts import adapt_after_migrate

@@ -17,10 +17,10 @@ from django.test import TestCase
 from django.urls import path
 
 from django_idempotency import FingerprintRules, IdempotencyMode
-from django_idempotency.core.operations import registry
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from django_idempotency.operations.definitions import registry
 from django_idempotency.testing import APIClient, AsyncClient, Client, NotTriedWarning, RetrySafety
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Charge, Transfer

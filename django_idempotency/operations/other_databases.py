@@ -12,11 +12,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, router
 from django.db.models import Model
 
+from ..claims.claim import find_current_claim
 from ..core.contexts import contextmanager
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-from .claim import find_current_claim
 
 _WRITTEN_TABLE = re.compile(r"\s*(?:/\*.*?\*/\s*)?(?:INSERT INTO|UPDATE|DELETE FROM) [`\"]?(\w+)", re.DOTALL)
 

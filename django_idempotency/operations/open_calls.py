@@ -5,9 +5,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from math import inf
 
-from .operations import CallOptions, Definition
-from .progress import Step
-from .states import Record
+from ..core.progress import Step
+from ..core.states import Record
+from .definitions import CallOptions, Definition
 
 _SENDS_BEFORE_VOID = 3
 """A client that is still waiting prefers its payment to a reversal, so its retries may send the call this often."""

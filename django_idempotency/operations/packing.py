@@ -9,25 +9,22 @@ from dataclasses import replace
 
 from django.utils.module_loading import autodiscover_modules
 
-from ..core.headers import PACKED
-from ..core.operations import Definition, registry
+from ..core.headers import PACKED, PACKED_BY
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
-
-_PACKED_BY = ":packed-by"
+from .definitions import Definition, registry
 
 
 def note_operation(stored: RecordedResponse, policy: ResolvedPolicy, definition: Definition | None) -> RecordedResponse:
     """Add the operation's name to the response, if the body was packed with that operation's codec."""
     if definition is None or PACKED not in stored.headers or definition.policy.body_codec != policy.body_codec:
         return stored
-    return replace(stored, headers=(*stored.headers, (_PACKED_BY, definition.name)))
+    return replace(stored, headers=(*stored.headers, (PACKED_BY, definition.name)))
 
 
 def unpack_by_operation(stored: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
-    """Unpack the response with the codec of the operation that it names. If there is none, return it unchanged."""
-    if (name := dict(stored.headers).get(_PACKED_BY)) is None:
-        return stored
+    """Unpack the response with the codec of the operation that it names. If there is no codec, return it unchanged."""
+    name = dict(stored.headers)[PACKED_BY]
     if name not in registry:
         autodiscover_modules("operations")
     if name not in registry:

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from .causes import Cause
-from .errors import LoggableError
-from .policy import IdempotencyPolicy
-from .progress import Progress, Step
-from .states import Record
+from ..core.causes import Cause
+from ..core.errors import LoggableError
+from ..core.policy import IdempotencyPolicy
+from ..core.progress import Progress, Step
+from ..core.states import Record
 
 
 @dataclass(frozen=True)

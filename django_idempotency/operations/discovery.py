@@ -9,8 +9,8 @@ from django.conf import settings
 from django.urls import get_resolver
 from django.utils.module_loading import autodiscover_modules
 
-from ..core.operations import Definition, registry
 from ..core.states import Record
+from .definitions import Definition, registry
 
 logger = logging.getLogger("django_idempotency")
 

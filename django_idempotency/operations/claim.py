@@ -14,11 +14,15 @@ from uuid import UUID, uuid5
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.module_loading import autodiscover_modules
 
 from ..awaiting import awaited
+from ..claims.claim import HandlerResult, is_rolled_back
+from ..claims.leased import CommittedClaim
 from ..core.causes import Reason
 from ..core.contexts import contextmanager
 from ..core.errors import (
+    Held,
     IdempotencyError,
     LeaseLost,
     LoggableError,
@@ -27,8 +31,6 @@ from ..core.errors import (
     fails_whole_request,
     with_causes,
 )
-from ..core.open_calls import wait_for_sweeper
-from ..core.operations import Definition, registry
 from ..core.outcome_rules import Decision, declared_status
 from ..core.policy import MOST_CUT_OFF_RUNS
 from ..core.progress import Progress, Step
@@ -44,7 +46,7 @@ from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
 from ..transactions.state import has_lost_connection, is_autocommit_off, mark_beginning, not_left_open, require_commit
-from .claim import HandlerResult, is_rolled_back
+from .definitions import Definition, registry
 from .hold_reasons import (
     LostConnection,
     MisusedOperation,
@@ -57,7 +59,7 @@ from .hold_reasons import (
     build_reason,
     name_step,
 )
-from .leased import CommittedClaim
+from .open_calls import wait_before_retry, wait_for_sweeper
 from .other_databases import OtherDatabases
 
 logger = logging.getLogger("django_idempotency")
@@ -91,9 +93,6 @@ class PhasedClaim(CommittedClaim):
     _unconfirmed: LoggableError | None = None
     """The last COMMIT, if it is unknown whether it succeeded. No other step may follow it."""
 
-    sealed: RecordedResponse | None = None
-    """The response to send, when the operation has finished."""
-
     _has_run = False
     """Whether this attempt has reached the operation."""
 
@@ -115,6 +114,27 @@ class PhasedClaim(CommittedClaim):
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
         self._other_databases = OtherDatabases(self.store.alias)
+
+    def require_resumable(self, record: Record) -> None:
+        """:raises Held: for example, because a call would be sent again and could have a second effect."""
+        if record.progress is None:
+            return
+        if record.progress.operation not in registry:  # The view may import it only when it runs.
+            autodiscover_modules("operations")
+        definition = registry.get(record.progress.operation)
+        if definition is None:
+            raise Held
+        if record.needs_review:
+            raise Held  # An operator may be doing by hand what this request would do again.
+        wait = wait_for_sweeper(definition, record)
+        if (call := record.progress.awaited_call) is not None:
+            is_known = call.system in definition.systems
+            wait = max(wait, wait_before_retry(definition, call, now=self.store.now())) if is_known else inf
+        if wait == inf:
+            raise Held
+        left = wait + (record.lease_left or 0.0)
+        if left > 0:
+            raise Held(min(left, self.policy.longest_pause))
 
     def take_over(self, record: Record) -> bool:
         if not super().take_over(record):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .keys import framed_digest, uuid8
+from ..core.keys import framed_digest, uuid8
 
 _PURPOSE = "django-idempotency derived key 1"
 

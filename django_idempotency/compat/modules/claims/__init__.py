@@ -1,0 +1,1 @@
+"""Modules that have left ``claims``, whose ``__path__`` has this folder."""
