@@ -58,12 +58,16 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
     ),
     "reserved tag": (
-        Edit("drf/versions.py", "slot = self.reservation.take_for_action()", "slot = Slot(self.alias, 0, UUID(int=0))"),
+        Edit(
+            "preconditions/versions.py",
+            "slot = self.reservation.take_for_action()",
+            "slot = Slot(self.alias, 0, UUID(int=0))",
+        ),
     ),
-    "reserved row": (Edit("operations/versions.py", "row.reserve(record_id)", "pass"),),
-    "version of a changed row": (Edit("operations/versions.py", "has_raised = self.raise_if_changed()", "pass"),),
+    "reserved row": (Edit("operations/hooks.py", "row.reserve(record_id, name)", "pass"),),
+    "version of a changed row": (Edit("preconditions/operations.py", "has_raised = self.raise_if_changed()", "pass"),),
     "schema of an operation": (Edit("operations/run.py", "note_schemas() | ", ""),),
-    "tag of an action": (Edit("drf/preconditions.py", "needs_check=has_header", "needs_check=False"),),
+    "tag of an action": (Edit("preconditions/mixin.py", "needs_check=has_header", "needs_check=False"),),
     "check in a proxy": (
         Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
     ),

@@ -13,7 +13,7 @@ from django.conf import settings as django_settings
 from django.core.checks import CheckMessage, Tags, register
 
 from ..conf import current, problems
-from ..discovery.protections import protections_of
+from ..discovery.protections import drf_inspection, protections_of
 from ..discovery.views import views_in_use
 from . import settings, views
 from .caches import check_query_caches
@@ -65,7 +65,10 @@ def find_view_faults() -> list[MessageGroup]:
     policies = resolve_policies(protections)
 
     faults = list(views.check_in_force(in_use))
-    faults += views.check_chosen_ids(in_use)
+    if drf_inspection():
+        from ..preconditions.checks import check_chosen_ids
+
+        faults += check_chosen_ids(in_use)
     faults += views.check_outer_transactions(in_use)
     faults += views.check_revision_middleware(in_use)
     for protection in protections:

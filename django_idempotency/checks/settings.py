@@ -278,12 +278,13 @@ def _allows_other_origins() -> bool:
 
 def _find_precondition_headers() -> list[str]:
     views = views_in_use()  # First, because the URLconf may be what imports the REST framework.
-    drf = drf_inspection()
-    if drf is None:
+    if drf_inspection() is None:
         return []
+    from ..preconditions.checks import find_precondition_headers
+
     headers: set[str] = set()
     for view in views:
-        headers.update(drf.find_precondition_headers(view))
+        headers.update(find_precondition_headers(view))
     return sorted(headers)
 
 

@@ -48,20 +48,6 @@ def check_in_force(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
             yield build_message("E020", f"It {what}, which has no effect.", hint, where)
 
 
-def check_chosen_ids(views: Sequence[ViewInUse]) -> Iterator[CheckMessage]:
-    drf = drf_inspection()
-    for view in views:
-        if drf and drf.lets_clients_choose_automatic_id(view):
-            yield build_message(
-                "W082",
-                "create_by_put lets clients choose a primary key that the database also assigns. A later POST fails "
-                "if a client has taken the next number, or the last one.",
-                "Set lookup_field to a unique field that the database does not number, such as a UUIDField. If only "
-                "PUT creates these objects, silence this check.",
-                view.name,
-            )
-
-
 def check_outer_transactions(views: Iterable[ViewInUse]) -> Iterator[CheckMessage]:
     for view in filter(_may_be_protected, views):
         for name, aliases in _find_outer_transactions(view).items():

@@ -4,22 +4,17 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from typing import Any
 
-from django.core.exceptions import FieldDoesNotExist
-from django.db.models import AutoField
 from rest_framework.permissions import AllowAny, BasePermission
 from rest_framework.views import APIView
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..drf.api_keys import checks_api_key
-from ..drf.chosen_ids import find_id_fields
 from ..drf.hooks import overrides
 from ..drf.mixin import IdempotencyMixin
 from ..drf.policies import Mark, find_called, find_marks, mark_of
-from ..drf.preconditions import PreconditionMixin
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_access_decorator, find_inherited, mentions
 from ..internals.rest_framework import evaluate_permission
@@ -39,7 +34,7 @@ _FOR_API_VIEWS = (
 def find_faults(view: ViewInUse) -> Iterator[tuple[str, str, str]]:
     """Yield each decorator or policy of a view that has no effect: where it is, what it is, and a hint."""
     cls = view.cls
-    if not _is_api_view(cls):
+    if not is_api_view(cls):
         handlers = [view.callback, *(getattr(cls, method.lower(), None) for method in UNSAFE_METHODS)]
         if any(_is_marked(handler) for handler in handlers if handler is not None):
             yield view.name, "is marked by @idempotent", _FOR_PLAIN_VIEWS
@@ -94,7 +89,7 @@ def _find_base_policy(view: ViewInUse) -> Any:
     """Return the ``idempotency_policy`` of the view. None if its ``get_idempotency_policy`` never reads that."""
     hooks = find_inherited(view.cls.__mro__, "get_idempotency_policy")
     if any(mentions(hook, "idempotency_policy") for hook in hooks):
-        return _read_attribute(view, "idempotency_policy")
+        return read_attribute(view, "idempotency_policy")
     return None
 
 
@@ -111,34 +106,6 @@ def has_policy_hook(view: ViewInUse) -> bool:
     return _has_mixin(view) and overrides(view.cls, "get_idempotency_policy")
 
 
-def find_precondition_headers(view: ViewInUse) -> list[str]:
-    """Return the headers that clients send to the ``PreconditionMixin`` of a view."""
-    if _creates_by_put(view):
-        return ["If-Match", "If-None-Match"]
-    return ["If-Match"] if _has_preconditions(view) else []
-
-
-def lets_clients_choose_automatic_id(view: ViewInUse) -> bool:
-    """Return whether ``create_by_put`` writes a field that the database numbers."""
-    if not _creates_by_put(view):
-        return False
-    for model, _ in _find_models(view):
-        with suppress(FieldDoesNotExist):
-            fields = find_id_fields(model, _read_attribute(view, "lookup_field"))
-            if isinstance(fields[-1], AutoField):
-                return True
-    return False
-
-
-def _has_preconditions(view: ViewInUse) -> bool:
-    return _is_api_view(view.cls) and issubclass(view.cls, PreconditionMixin)
-
-
-def _creates_by_put(view: ViewInUse) -> bool:
-    is_enabled = _has_preconditions(view) and bool(_read_attribute(view, "create_by_put"))
-    return is_enabled and any(method == "PUT" for method, *_ in find_handlers(view))
-
-
 def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, str]]) -> Protection:
     """:param declared: the HTTP method and the name of each handler that has this policy."""
     cls = view.cls
@@ -152,7 +119,7 @@ def _build_protection(view: ViewInUse, policy: Any, declared: list[tuple[str, st
 
     models: frozenset[Any] = frozenset()
     if not all(_names_own_database(getattr(cls, name)) for _, name in protected):
-        models = _find_models(view)
+        models = find_models(view)
 
     meant_for: frozenset[str] = frozenset()
     if _is_meant_for(view, declared):
@@ -208,22 +175,22 @@ def _has_plain_protection(handler: Any) -> bool:
 
 
 def _has_mixin(view: ViewInUse) -> bool:
-    return _is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
+    return is_api_view(view.cls) and issubclass(view.cls, IdempotencyMixin)
 
 
-def _is_api_view(cls: Any) -> bool:
+def is_api_view(cls: Any) -> bool:
     return isinstance(cls, type) and issubclass(cls, APIView)
 
 
-def _read_attribute(view: ViewInUse, name: str) -> Any:
+def read_attribute(view: ViewInUse, name: str) -> Any:
     """Return an attribute of the view. An ``@action(..., permission_classes=...)`` can set it for one URL."""
     initkwargs = own_attribute(view.view, "initkwargs") or {}
     return initkwargs[name] if name in initkwargs else getattr(view.cls, name, None)
 
 
 def _why_anonymous(view: ViewInUse) -> str | None:
-    authentication = _read_attribute(view, "authentication_classes")
-    permissions = _read_attribute(view, "permission_classes")
+    authentication = read_attribute(view, "authentication_classes")
+    permissions = read_attribute(view, "permission_classes")
     if not isinstance(permissions, list | tuple):  # perhaps a property
         return None
     if _admits_api_keys(view):
@@ -242,7 +209,7 @@ def _admits_api_keys(view: ViewInUse) -> bool:
 
 
 def _is_enough(view: ViewInUse, holds: Callable[[Any], bool]) -> bool:
-    permissions = _read_attribute(view, "permission_classes")
+    permissions = read_attribute(view, "permission_classes")
     are_known = isinstance(permissions, list | tuple) and not overrides(view.cls, "get_permissions")
     return are_known and all(evaluate_permission(each, holds) for each in permissions)
 
@@ -258,6 +225,6 @@ def _names_own_database(handler: Any) -> bool:
     return hasattr(handler, "mapping") and mark is not None and mark.policy.using is not None
 
 
-def _find_models(view: ViewInUse) -> frozenset[Any]:
-    meta = getattr(_read_attribute(view, "serializer_class"), "Meta", None)
-    return find_named_models(_read_attribute(view, "queryset"), getattr(meta, "model", None))
+def find_models(view: ViewInUse) -> frozenset[Any]:
+    meta = getattr(read_attribute(view, "serializer_class"), "Meta", None)
+    return find_named_models(read_attribute(view, "queryset"), getattr(meta, "model", None))

@@ -19,10 +19,10 @@ from .claim import PhasedClaim
 from .context import note_locale, note_schemas, restored_context
 from .definitions import Definition
 from .hold_reasons import LostPhases, MisusedOperation
+from .hooks import BeforeSeal, around_run, note_reservation
 from .resolving import settle_open_call
 from .steps import Op, require_known_path
 from .terms import note_terms
-from .versions import BeforeSeal, note_reservation, raising_version
 
 
 def run(
@@ -42,7 +42,7 @@ def run(
     claim.begin_operation(definition)
     progress = _find_progress(claim, definition, parameters)
     context = nullcontext() if claim.progress is None else restored_context(progress, is_retry=is_retry)
-    with context, raising_version(claim, progress) as before_seal:
+    with context, around_run(claim, progress) as before_seal:
         return _run_from(progress, claim, definition, before_seal, is_retry=is_retry)
 
 

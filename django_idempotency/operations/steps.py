@@ -40,10 +40,10 @@ from .claim import PhasedClaim
 from .definitions import CallOptions, Definition, UnknownCode
 from .derivation import derive_key
 from .hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
+from .hooks import BeforeSeal
 from .open_calls import may_send_again, overdue
 from .systems import System
 from .terms import NAMESPACE
-from .versions import BeforeSeal
 
 
 class Op:

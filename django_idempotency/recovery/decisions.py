@@ -26,7 +26,7 @@ from ..internals.django.db import within_test_case
 from ..operations.answers import as_response, pack_response
 from ..operations.definitions import Happened
 from ..operations.discovery import definition_of, load_operations
-from ..operations.versions import raising_version
+from ..operations.hooks import around_run
 from ..storage import Store, store_for
 from ..transactions.state import mark_beginning, require_commit
 from .outside_answers import record_answer
@@ -107,7 +107,7 @@ def resolve_by_person(alias: str, seen: ClaimVersion, note: Callable[[], object]
         record = _take_over(store, seen)
         claim = build_claim(store, record)
         response = pack_response(as_response(status, document), claim.policy, definition_of(record))
-        with raising_version(claim, record.progress) as before_seal:
+        with around_run(claim, record.progress) as before_seal:
             before_seal(status)
         claim.seal(response, durable=durable)
     logger.warning("%s is resolved by a person, with %d.", seen.id, status)

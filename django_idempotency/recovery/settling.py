@@ -34,7 +34,7 @@ from ..operations.hold_reasons import KilledSweepers, OutOfTime, UnexecutedCall,
 from ..operations.open_calls import time_until_overdue
 from ..operations.run import run
 from ..operations.terms import restore_terms
-from ..operations.versions import raise_version_of_mark
+from ..preconditions.operations import raise_version_of_mark
 from ..signals import report
 from ..storage import Store, store_for
 from ..storage.ages import claims_in_flight

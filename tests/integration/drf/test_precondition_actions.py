@@ -349,7 +349,7 @@ def test_an_action_that_rolls_back_its_check_is_checked_again(model, serve_model
 @pytest.mark.wide
 def test_an_action_that_updates_only_a_child_table_raises_the_version(make_model, serve_model, monkeypatch):
     gift = make_model("Gift", make_model(), ribbon=models.BooleanField(default=False))
-    monkeypatch.setattr("django_idempotency.claims.watched_rows.apps", gift._meta.apps)
+    monkeypatch.setattr("django_idempotency.preconditions.watched_rows.apps", gift._meta.apps)
     monkeypatch.setattr(gift._meta.apps, "get_models", lambda **_: [gift])
     gift.objects.create(pk=1)
     send = serve_model(gift, ship=action_that(lambda *_: gift.objects.update(ribbon=True)))

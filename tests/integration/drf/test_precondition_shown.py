@@ -241,7 +241,7 @@ def test_another_child_ends_the_tag_unless_changes_are_not_detected(
     make_model, serve_model, monkeypatch, detect_changes, status
 ):
     gift = make_model("Gift", make_model(), ribbon=models.BooleanField(default=False))
-    monkeypatch.setattr("django_idempotency.claims.watched_rows.apps", gift._meta.apps)
+    monkeypatch.setattr("django_idempotency.preconditions.watched_rows.apps", gift._meta.apps)
     monkeypatch.setattr(gift._meta.apps, "get_models", lambda **_: [gift])
     original = gift.objects.create()
     send = serve_model(gift, ship=action_that(lambda *_: gift.objects.create()), detect_changes=detect_changes)

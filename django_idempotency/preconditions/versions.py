@@ -10,9 +10,9 @@ from uuid import UUID
 from django.db import connections, transaction
 from django.db.models import Field, IntegerField, Model
 
-from ..claims.reservations import Note, Reservation, find_claims, refuse_for
 from ..claims.slots import Slot
 from .etags import PreconditionFailed
+from .reservations import Note, Reservation, find_claims, refuse_for
 
 
 def find_version_field(instance: Model, name: str) -> Field[Any, Any] | None:

@@ -18,11 +18,11 @@ from enum import Enum
 from hashlib import sha256
 from uuid import UUID
 
+from ..claims.slots import Slot, find_slots, take_slot
 from ..conf import current
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.ages import claims_by_id
-from .slots import Slot, find_slots, take_slot
 
 LONGEST_OPERATION = timedelta(days=30)
 """Then a sweeper removes a slot that nobody has released, as after a failed first phase."""

@@ -18,12 +18,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
 from ..core.policy import UNSAFE_METHODS
-from ..http.openapi import with_preconditions
-from ..internals.rest_framework import with_method
-from .actions import RunningAction
-from .chosen_ids import find_id_fields, refuse_overwriting
-from .etags import PreconditionFailed, has_tag, name_model, read_versions, set_cacheable_etag
-from .objects import (
+from ..drf.objects import (
     find_serialized,
     find_serializer,
     find_writing_actions,
@@ -33,8 +28,13 @@ from .objects import (
     replace_method,
     write_alias,
 )
+from ..drf.schema import show_contract
+from ..http.openapi import with_preconditions
+from ..internals.rest_framework import with_method
+from .actions import RunningAction
+from .chosen_ids import find_id_fields, refuse_overwriting
+from .etags import PreconditionFailed, has_tag, name_model, read_versions, set_cacheable_etag
 from .saves import increment_on_save
-from .schema import show_contract
 from .versions import LockedVersion, find_version_field
 
 if TYPE_CHECKING:

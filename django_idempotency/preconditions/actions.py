@@ -16,15 +16,16 @@ from django.db.models import Field, Model
 from rest_framework.response import Response
 
 from ..claims.claim import find_current_claim
-from ..claims.reservations import Note, refuse_for
 from ..claims.slots import Slot
 from ..core.scope import endpoint_name, endpoint_of
+from ..drf.objects import read_from_primary, replace_method
 from ..internals.django.db import cannot_commit
 from ..notices import warn_once
 from ..operations.claim import PhasedClaim
-from ..operations.versions import ActionRow, action_row
+from ..operations.hooks import action_row
 from .etags import PreconditionFailed, has_tag, is_tag_of_other_model
-from .objects import read_from_primary, replace_method
+from .operations import ActionRow
+from .reservations import Note, refuse_for
 from .saves import increment_on_save, prepare_field
 from .versions import LockedVersion, describe_row, find_version_field, reload_if_stale
 

@@ -7,25 +7,22 @@ end of the action does, or else whoever finishes the operation.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from contextvars import ContextVar
 from dataclasses import asdict
 from typing import Any
 from uuid import UUID
 
 from django.db import Error as DatabaseFailure
 
-from ..claims.reservations import LONGEST_OPERATION, Note, Reservation, find_claims, refuse_for
-from ..claims.watched_rows import WatchedRow
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
-from .answers import is_of_function
-from .claim import PhasedClaim
-from .terms import RESERVATION
-
-BeforeSeal = Callable[[int], None]
-"""It is called in the last transaction of an operation, with the status of its answer."""
+from ..operations.answers import is_of_function
+from ..operations.claim import PhasedClaim
+from ..operations.hooks import BeforeSeal, action_row
+from ..operations.terms import RESERVATION
+from .reservations import LONGEST_OPERATION, Note, Reservation, find_claims, refuse_for
+from .watched_rows import WatchedRow
 
 
 class ActionRow(WatchedRow):
@@ -63,6 +60,9 @@ class ActionRow(WatchedRow):
         self._release()
         if not self.reservation.take_for_operation(record_id, beside=self._unfinished | self._others):
             raise self._refusal
+
+    def describe(self) -> dict[str, Any]:
+        return asdict(self.reservation)
 
     @contextmanager
     def running(self, claim: PhasedClaim, reservation: Reservation) -> Iterator[BeforeSeal]:
@@ -111,29 +111,14 @@ class ActionRow(WatchedRow):
             reservation.release_from_operation(record_id)
 
 
-action_row: ContextVar[ActionRow | None] = ContextVar("django_idempotency_action_row", default=None)
-
-
-def note_reservation(record_id: UUID, name: str) -> dict[str, Any]:
-    """Reserve the row of the running action for a new operation. Return the terms by which a sweeper finds that row."""
-    row = action_row.get()
-    if row is None:
-        return {}
-    row.reserve(record_id, name)
-    return {RESERVATION: asdict(row.reservation)}
-
-
 @contextmanager
-def raising_version(claim: PhasedClaim, progress: Progress | None) -> Iterator[BeforeSeal]:
-    """Put this around each run of an operation."""
-    if progress is None or RESERVATION not in progress.terms:
-        yield lambda _status: None
-        return
+def raising_version(claim: PhasedClaim, progress: Progress) -> Iterator[BeforeSeal]:
+    """This is around each run of an operation that has reserved a row."""
     reservation = Reservation(**progress.terms[RESERVATION])
     if claim.taken_over and claim.taken_over.held_reason is None:  # Its worker was killed.
         reservation.note(Note.UNSEEN, claim.row.id).take(LONGEST_OPERATION)
     row = action_row.get()
-    if row is not None and row.reservation.row == reservation.row:
+    if isinstance(row, ActionRow) and row.reservation.row == reservation.row:
         with row.running(claim, reservation) as before_seal:
             yield before_seal
         return

@@ -1,0 +1,1 @@
+"""Modules that have left ``drf``, whose ``__path__`` has this folder."""

@@ -1,0 +1,5 @@
+"""The place of these in 0.6.0. Pickled errors name it."""
+
+from django_idempotency.preconditions.etags import PreconditionFailed
+
+__all__ = ["PreconditionFailed"]
