@@ -16,6 +16,7 @@ class IdempotencyConfig(AppConfig):
 
         # Importing the checks registers them, and importing what counts or notices logins lets it listen.
         from . import checks, failpoints  # noqa: F401
+        from .claims.early_tasks import watch_queues
         from .conf import current, problems
         from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers
@@ -23,7 +24,6 @@ class IdempotencyConfig(AppConfig):
         from .management.migration_guard import refuse_to_drop_unfinished
         from .management.without_migrations import replace_plain_tables
         from .monitoring import counting  # noqa: F401
-        from .outbox.early_tasks import watch_queues
         from .retention import coverage
         from .storage import layouts
 

@@ -19,13 +19,13 @@ from django.db import Error as DatabaseFailure, connections
 from ..conf import current
 from ..internals.celery import is_revoked
 from ..operations.answers import Declined
+from ..outbox import sent_tasks
 from ..outbox.celery_messages import COPY_HEADER, KEPT_HEADER, find_countdown
-from ..storage import sent_tasks
 from ..transactions.connecting import closed_again, drop_if_broken
 from ..transactions.errors import error_class
 
 if TYPE_CHECKING:
-    from ..storage.sent_tasks import Tasks
+    from ..outbox.sent_tasks import Tasks
 
 logger = logging.getLogger("django_idempotency")
 

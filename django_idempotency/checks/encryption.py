@@ -14,7 +14,7 @@ from ..models import IdempotencyKey
 from ..retention.chunks import split
 from ..storage.ages import claims_in_flight
 from ..storage.dialects import Now
-from ..storage.encryption_ids import needed_by_records, needed_by_staged_tasks
+from .encryption_ids import needed_by_records, needed_by_staged_tasks
 from .ids import build_message
 
 # No index has the encryption key, and monitoring asks every minute. A key that one record in a thousand needs is in a

@@ -25,6 +25,7 @@ from ..monitoring import history
 from ..operations.discovery import load_operations
 from ..operations.open_calls import overdue
 from ..outbox.resending import count_overdue
+from ..outbox.staged_tasks import is_readable, measure_backlog
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
@@ -32,7 +33,6 @@ from ..storage.ages import claims_by_id, needs_review, span, stale_for
 from ..storage.base import skip_unreadable
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
-from ..storage.staged_tasks import is_readable, measure_backlog
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys
 from .ids import build_message, short_id

@@ -10,7 +10,7 @@ from typing import Any
 from django.db.models import Count, Max, Q
 
 from ..core.wording import in_words, number_of
-from ..storage import staged_tasks
+from ..outbox import staged_tasks
 from ..storage.ages import is_paused, is_stale, needs_review, stale_for
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now

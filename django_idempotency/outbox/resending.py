@@ -10,8 +10,8 @@ from functools import partial
 from typing import NamedTuple
 
 from ..models import StagedTask
-from ..storage import sent_tasks, staged_tasks
 from ..transactions.errors import error_class
+from . import sent_tasks, staged_tasks
 from .queues import Message
 from .sending import BATCH_SECONDS, read_message
 from .threads import send_within

@@ -17,10 +17,10 @@ from ..core.processes import per_process
 from ..encryption import decrypt, encrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
-from ..storage import sent_tasks, staged_tasks
 from ..storage.standbys import require_replicated
 from ..tenants import call_in_schemas
 from ..transactions.errors import error_class
+from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
 from .queues import BrokerUnreachable, Message, UnbuiltMessage, unpack
 from .threads import send_within, try_to_send

@@ -10,14 +10,14 @@ from django.db import connections, transaction
 from django.db.transaction import TransactionManagementError
 
 from ..claims.claim import current_claim, find_current_claim
+from ..claims.early_tasks import is_staging
 from ..conf import current
 from ..encryption import encrypt
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
-from ..storage import staged_tasks
 from ..tenants import pack_schemas
-from .early_tasks import is_staging
+from . import staged_tasks
 from .queues import pack
 from .sending import Patience, send_committed
 

@@ -25,8 +25,8 @@ from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation
 from django_idempotency.outbox import stage, staging
 from django_idempotency.outbox.sending import Patience
+from django_idempotency.outbox.staged_tasks import measure_backlog
 from django_idempotency.recovery.sweeping import Sweep
-from django_idempotency.storage.staged_tasks import measure_backlog
 from django_idempotency.tasks import IdempotentTask
 from tests.support.waiting import eventually
 

@@ -39,7 +39,7 @@ from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import operation
-from django_idempotency.storage import staged_tasks
+from django_idempotency.outbox import staged_tasks
 
 MODES = ("atomic", "leased", "phased")
 runs: Counter[str] = Counter()

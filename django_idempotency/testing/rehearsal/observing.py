@@ -17,12 +17,12 @@ from django.db import InternalError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from ...claims.early_tasks import watch_eager_tasks
 from ...core.contexts import contextmanager
 from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
 from ...internals.django.testing import within_test_environment
 from ...notices import noticed
-from ...outbox.early_tasks import watch_eager_tasks
 from ...signals import counted
 from .attempts import Attempt
 from .findings import Finding, Result, add_finding

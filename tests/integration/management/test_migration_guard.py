@@ -10,7 +10,7 @@ from django.db import connections
 from django.db.migrations.recorder import MigrationRecorder
 
 from django_idempotency.models import IdempotencyKey, StagedTask
-from django_idempotency.storage import staged_tasks
+from django_idempotency.outbox import staged_tasks
 from tests.support.keys import Keys, new_claim
 from tests.support.laboratory import LaboratoryFile
 

@@ -12,8 +12,8 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_idempotency.models import StagedTask
+from django_idempotency.outbox import staged_tasks
 from django_idempotency.recovery import sweeping
-from django_idempotency.storage import staged_tasks
 from tests.support.keys import Keys, new_claim
 from tests.support.outside import held, takes_no_keys
 

@@ -13,8 +13,7 @@ from django.db import connection, transaction
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import queues, sending, stage, staging
-from django_idempotency.storage import staged_tasks
+from django_idempotency.outbox import queues, sending, stage, staged_tasks, staging
 from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 

@@ -23,9 +23,8 @@ from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.monitoring.gauges import gauges
 from django_idempotency.operations import operation
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import sending, stage, staged_tasks
 from django_idempotency.outbox.sending import send_due
-from django_idempotency.storage import staged_tasks
 from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 

@@ -14,11 +14,11 @@ from typing import Any
 from django.apps import apps
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ..claims.claim import Claim, find_current_claim
 from ..core.scope import endpoint_of
 from ..internals.django.db import within_test_case
 from ..notices import warn_once
 from ..scopes import written_to
+from .claim import Claim, find_current_claim
 
 is_staging: ContextVar[bool] = ContextVar("django_idempotency_is_staging", default=False)
 """Whether ``stage()`` is building a message. Celery sends its signal then, although nothing is published."""

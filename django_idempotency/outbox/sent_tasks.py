@@ -9,9 +9,9 @@ from django.db import transaction
 from django.db.models import F, QuerySet, Value
 
 from ..models import StagedTask
-from .ages import span
-from .base import NEVER, as_kept
-from .dialects import Later, Now
+from ..storage.ages import span
+from ..storage.base import NEVER, as_kept
+from ..storage.dialects import Later, Now
 
 if TYPE_CHECKING:
     Tasks = QuerySet[StagedTask]

@@ -13,13 +13,13 @@ from django.db.models import Count, F, Min, Q, QuerySet, Value
 from django.db.models.expressions import RawSQL
 
 from ..models import StagedTask
+from ..storage import store_for
+from ..storage.ages import span
+from ..storage.base import as_kept, first_never
+from ..storage.dialects import Later, Now
+from ..storage.layouts import is_flat
+from ..storage.standbys import PRIMARY, primaries
 from ..transactions.state import time_limit
-from . import store_for
-from .ages import span
-from .base import as_kept, first_never
-from .dialects import Later, Now
-from .layouts import is_flat
-from .standbys import PRIMARY, primaries
 
 BATCH = 200
 
