@@ -19,10 +19,10 @@ from django.utils.http import urlencode
 
 from ..conf import current
 from ..models import IdempotencyKey
-from ..recovery.display import ON_SCREEN, describe_gap, find_state, shorten_key
-from ..recovery.repeats import is_equal
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.schema import is_missing
+from ..support.display import ON_SCREEN, describe_gap, find_state, shorten_key
+from ..support.repeats import is_equal
 from ..transactions.errors import is_connection_failure, sqlstate
 
 if TYPE_CHECKING:

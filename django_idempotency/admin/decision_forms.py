@@ -17,8 +17,8 @@ from ..core.values.documents import NotStorable, as_document
 from ..operations.answers import WITHOUT_CONTENT
 from ..operations.definitions import Happened
 from ..recovery import decisions
-from ..recovery.display import ON_SCREEN
 from ..recovery.settling import SweepOutcome, SweptClaim
+from ..support.display import ON_SCREEN
 
 Note = Callable[[], object]
 Message = tuple[int, str]

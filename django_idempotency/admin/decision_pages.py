@@ -15,7 +15,7 @@ from django.utils.translation import gettext as _, pgettext
 from ..core.errors import IdempotencyError
 from ..operations.hold_reasons import describe
 from ..recovery.decisions import Refusal, Refused
-from ..recovery.display import (
+from ..support.display import (
     describe_caller,
     describe_next_sweep,
     describe_request,

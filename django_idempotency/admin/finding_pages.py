@@ -16,14 +16,15 @@ from django.utils.http import urlencode
 from django.utils.translation import gettext as _
 
 from ..conf import current
-from ..core.pasted import as_id, read_reference
+from ..core.keys import as_id
 from ..core.scope import endpoint_name
 from ..discovery.protections import protections_of
 from ..discovery.views import views_in_use
 from ..models import OutcomeCount
 from ..monitoring.accounting import looks_derived
-from ..recovery import display, finding
-from ..recovery.repeats import match_repeats
+from ..support import display, finding
+from ..support.pasted import read_reference
+from ..support.repeats import match_repeats
 from ..transactions.connecting import closed_again
 from ..transactions.state import time_limit
 from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state

@@ -16,15 +16,15 @@ from django.utils.safestring import mark_safe
 from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgettext_lazy
 
 from ..core.headers import is_header_name
-from ..core.pasted import as_id
+from ..core.keys import as_id
 from ..core.states import State
 from ..encryption import CannotDecrypt
 from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
-from ..recovery import display
-from ..recovery.finding import find_by_ids
-from ..recovery.repeats import find_repeats, may_be_double
 from ..storage.contents import read_response
+from ..support import display
+from ..support.finding import find_by_ids
+from ..support.repeats import find_repeats, may_be_double
 from .base import database_of
 from .contents import response_of
 from .decision_pages import DecisionPages

@@ -8,10 +8,10 @@ from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
 from ..outbox.staged_tasks import measure_backlog, select_unsent
-from ..recovery.display import format_duration
 from ..storage.ages import span
 from ..storage.base import first_never
 from ..storage.dialects import Now
+from ..support.display import format_duration
 from ..transactions.state import time_limit
 from .base import KeyPages, database_of
 

@@ -16,8 +16,8 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 
 from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
-from ..recovery.display import CAUSE_LABELS
 from ..recovery.resuming import count_resumable, resume_keys
+from ..support.display import CAUSE_LABELS
 from .base import URL_PREFIX, KeyPages
 from .decision_forms import SweepNow
 from .filters import lists_sealed

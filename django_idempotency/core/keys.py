@@ -145,3 +145,11 @@ def framed_digest(*parts: str) -> bytes:
         digest.update(len(encoded).to_bytes(8, "big"))
         digest.update(encoded)
     return digest.digest()
+
+
+def as_id(key: str) -> uuid.UUID | None:
+    """Return the id that ``key`` could be. Most keys look like ids, and each id could be a key."""
+    try:
+        return uuid.UUID(key.lower())
+    except ValueError:
+        return None

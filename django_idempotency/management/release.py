@@ -16,12 +16,12 @@ from django.core.management.base import CommandError
 from django.utils import translation
 
 from ..core.errors import MalformedKey, StoreUnavailable
-from ..core.pasted import parse_typed_key
 from ..core.states import ClaimVersion, State
 from ..core.wording import visible
-from ..recovery import finding
 from ..recovery.decisions import Refusal, Refused, release_by_person
-from ..recovery.display import describe_lease, explain_refusal, find_state
+from ..support import finding
+from ..support.display import describe_lease, explain_refusal, find_state
+from ..support.pasted import parse_typed_key
 from . import reports
 from .reports import Options, Output
 from .show import ShowReport

@@ -30,8 +30,8 @@ from ..monitoring.broken_clients import Sign, find_signs
 from ..monitoring.gauges import ClaimsInFlight, Gauges, count_claims, gauges
 from ..monitoring.incident import UnfinishedGroup, group_unfinished
 from ..monitoring.trend import PERIOD, Trend, find_trend
-from ..recovery.display import format_duration
-from ..recovery.incident_texts import (
+from ..support.display import format_duration
+from ..support.incident_texts import (
     count_waiting,
     describe_group,
     describe_trend,

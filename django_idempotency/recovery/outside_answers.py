@@ -13,7 +13,7 @@ from django.db import transaction
 
 from ..conf import current
 from ..core.errors import InProgress
-from ..core.pasted import as_id
+from ..core.keys import as_id
 from ..core.states import Record
 from ..core.values.codec import as_stored
 from ..internals.asgiref import shield_coroutines

@@ -17,8 +17,8 @@ from django.test.utils import isolate_apps
 from django_idempotency import scopes
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.notices import forget_warnings
-from django_idempotency.recovery.display import describe_caller
 from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
+from django_idempotency.support.display import describe_caller
 
 with isolate_apps("tests"):
 

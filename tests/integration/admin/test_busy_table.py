@@ -11,9 +11,9 @@ from django.test.utils import CaptureQueriesContext
 
 from django_idempotency.admin import finding_pages, key_pages
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.recovery import display, finding, repeats
 from django_idempotency.retention import chunks
 from django_idempotency.storage import store_for
+from django_idempotency.support import display, finding, repeats
 from tests.support.busy_day import DAY, BusyDay
 from tests.support.records import rows_read
 

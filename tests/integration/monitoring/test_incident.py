@@ -19,10 +19,10 @@ from django_idempotency.monitoring.incident import group_unfinished
 from django_idempotency.monitoring.trend import Trend, find_trend
 from django_idempotency.operations import NotExecuted
 from django_idempotency.operations.derivation import derive_key
-from django_idempotency.recovery import finding
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
+from django_idempotency.support import finding
 from tests.integration.management.test_show_release_forget import command
 from tests.support import outside, records
 from tests.support.incidents import leave_waiting, record_backlog

@@ -16,9 +16,9 @@ from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import MayNotSendAgain, NotExecuted, System, Unknown
 from django_idempotency.outbound import send_request
-from django_idempotency.recovery.display import CAUSE_LABELS
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.causes import cause_of_claim, system_of_claim, unfinished_keys
+from django_idempotency.support.display import CAUSE_LABELS
 
 pytestmark = pytest.mark.wide
 

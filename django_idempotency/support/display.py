@@ -25,8 +25,8 @@ from ..core.scope import endpoint_of
 from ..core.states import State
 from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
+from ..recovery.decisions import Refusal
 from ..storage.contents import read_progress, read_response
-from .decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
     "in flight": pgettext_lazy("idempotency", "running"),

@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 import unicodedata
 from contextlib import suppress
-from uuid import UUID
 
-from .arguments import as_key
-from .errors import MalformedKey
-from .keys import parse_key
+from ..core.arguments import as_key
+from ..core.errors import MalformedKey
+from ..core.keys import as_id, parse_key
 
 _QUOTES = "\"'`<>\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb\u2039\u203a"
 
@@ -59,11 +58,3 @@ def parse_typed_key(text: str) -> str:
         return parse_key(text)
     except MalformedKey:
         return as_key(text)
-
-
-def as_id(key: str) -> UUID | None:
-    """Return the id that ``key`` could be. Most keys look like ids, and each id could be a key."""
-    try:
-        return UUID(key.lower())
-    except ValueError:
-        return None

@@ -25,7 +25,6 @@ from django.db.models.functions import Length
 
 from ..conf import current
 from ..core.keys import record_id
-from ..core.pasted import as_id, tidy
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
@@ -38,6 +37,7 @@ from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
 from ..transactions.errors import sqlstate
 from ..transactions.state import time_limit
+from .pasted import as_id, tidy
 
 _MOST_USERS = 20
 _CLAIMS_AT_ONCE = 1000
