@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Any
 
 from ..core.states import RecordedResponse
-from ..encryption import CannotDecrypt
 from ..storage.contents import read_progress, read_response
+from ..storage.encryption import CannotDecrypt
 
 
 def response_of(key: Any) -> RecordedResponse:

@@ -18,10 +18,10 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 from ..core.headers import is_header_name
 from ..core.keys import as_id
 from ..core.states import State
-from ..encryption import CannotDecrypt
 from ..internals.django.admin import PRESERVED_FILTERS
 from ..models import IdempotencyKey
 from ..storage.contents import read_response
+from ..storage.encryption import CannotDecrypt
 from ..support import display
 from ..support.finding import find_by_ids
 from ..support.repeats import find_repeats, may_be_double

@@ -13,9 +13,9 @@ from django.db.models.lookups import StartsWith
 
 from ..core.encryption_keys import ID_SIZE
 from ..core.fingerprint import KEYED_SCHEME
-from ..encryption import KEY_ID_END, read_key_id
 from ..models import IdempotencyKey, StagedTask
 from ..outbox.staged_tasks import is_readable
+from ..storage.encryption import KEY_ID_END, read_key_id
 
 _ENCRYPTED = '[{"encrypted": "'
 """How a JSON column that ``contents`` has encrypted begins, as text."""

@@ -11,7 +11,7 @@ from django.utils import timezone, translation
 
 from ..core.contexts import contextmanager
 from ..core.progress import Progress
-from ..tenants import in_schemas, read_schemas
+from ..storage.tenants import in_schemas, read_schemas
 from .terms import SCHEMAS
 
 

@@ -14,11 +14,11 @@ from django.db import connections
 
 from ..core.errors import OutcomeUnknown
 from ..core.processes import per_process
-from ..encryption import decrypt, encrypt
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
+from ..storage.encryption import decrypt, encrypt
 from ..storage.standbys import require_replicated
-from ..tenants import call_in_schemas
+from ..storage.tenants import call_in_schemas
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender

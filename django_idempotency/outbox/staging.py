@@ -12,11 +12,11 @@ from django.db.transaction import TransactionManagementError
 from ..claims.claim import current_claim, find_current_claim
 from ..claims.early_tasks import is_staging
 from ..conf import current
-from ..encryption import encrypt
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
-from ..tenants import pack_schemas
+from ..storage.encryption import encrypt
+from ..storage.tenants import pack_schemas
 from . import staged_tasks
 from .queues import pack
 from .sending import Patience, send_committed

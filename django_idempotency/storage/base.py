@@ -15,8 +15,8 @@ from ..core.errors import StoreUnavailable
 from ..core.fingerprint import KEYED_SCHEME
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
-from ..encryption import CannotDecrypt, require_key
 from .contents import read_progress, read_response
+from .encryption import CannotDecrypt, require_key
 
 logger = logging.getLogger("django_idempotency")
 

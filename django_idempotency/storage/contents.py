@@ -14,7 +14,7 @@ from uuid import UUID
 from ..conf import current
 from ..core.progress import Progress, outline_of
 from ..core.states import RecordedResponse
-from ..encryption import decrypt, encrypt
+from .encryption import decrypt, encrypt
 
 
 def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | None]:

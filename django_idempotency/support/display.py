@@ -23,10 +23,10 @@ from ..core.headers import GIVEN_UP
 from ..core.progress import StepKind, given_up_in, has_answered, was_never_executed
 from ..core.scope import endpoint_of
 from ..core.states import State
-from ..encryption import CannotDecrypt
 from ..models import IdempotencyKey
 from ..recovery.decisions import Refusal
 from ..storage.contents import read_progress, read_response
+from ..storage.encryption import CannotDecrypt
 
 ON_SCREEN: Mapping[str, Any] = {
     "in flight": pgettext_lazy("idempotency", "running"),

@@ -13,13 +13,14 @@ from django.http import HttpResponse
 from django.test import RequestFactory
 from django.urls import reverse
 
-from django_idempotency import IdempotencyMode, conf, encryption
+from django_idempotency import IdempotencyMode, conf
 from django_idempotency.core.errors import OutcomeUnknown, StoreUnavailable
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import SweepOutcome, sweep
+from django_idempotency.storage import encryption
 from example_project.demo.postgres import find_binaries
 from tests.integration.admin.test_actions import PERMISSIONS, SLUGS, decide, page_of, staff, told
 from tests.support.outside import lapse

@@ -12,10 +12,10 @@ from django_idempotency.checks import check_databases, encryption
 from django_idempotency.checks.ids import short_id
 from django_idempotency.core.encryption_keys import EncryptionKey
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.encryption import encrypt
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import operation
+from django_idempotency.storage.encryption import encrypt
 from tests.support.workshops import run_once
 
 pytest.importorskip("cryptography")

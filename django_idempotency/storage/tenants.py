@@ -12,9 +12,9 @@ from django.db import connections
 from django.db.models import Model
 from django.utils.module_loading import import_string
 
-from .core.contexts import contextmanager
-from .core.errors import NeedsReview
-from .scopes import connections_of_tenants
+from ..core.contexts import contextmanager
+from ..core.errors import NeedsReview
+from ..scopes import connections_of_tenants
 
 _Result = TypeVar("_Result")
 

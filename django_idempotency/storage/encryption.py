@@ -8,9 +8,9 @@ from __future__ import annotations
 import os
 from struct import Struct
 
-from .conf import current
-from .core.encryption_keys import ID_SIZE, EncryptionKey
-from .core.errors import LoggableError
+from ..conf import current
+from ..core.encryption_keys import ID_SIZE, EncryptionKey
+from ..core.errors import LoggableError
 
 _MARK = b"\0enc1"
 _SALT_SIZE, _NONCE_SIZE = 16, 12
