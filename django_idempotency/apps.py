@@ -1,5 +1,13 @@
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
 from django.apps import AppConfig
+from django.core.checks import Tags, register
+from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
+
+_TAG = "idempotency"
 
 
 class IdempotencyConfig(AppConfig):
@@ -14,15 +22,13 @@ class IdempotencyConfig(AppConfig):
         from django.contrib.auth.signals import user_login_failed
         from django.db.models.signals import post_migrate, pre_migrate, pre_save
 
-        # Importing the checks registers them, and importing what counts or notices logins lets it listen.
-        from . import checks, failpoints  # noqa: F401
+        # Importing what counts or notices logins lets it listen.
+        from . import failpoints
         from .claims.early_tasks import watch_queues
         from .conf import current, problems
         from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers
         from .internals.django.signals import wrap_receivers
-        from .management.migration_guard import refuse_to_drop_unfinished
-        from .management.without_migrations import replace_plain_tables
         from .monitoring import counting  # noqa: F401
         from .retention import coverage
         from .storage import layouts
@@ -30,8 +36,9 @@ class IdempotencyConfig(AppConfig):
         # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
         # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
         logging.getLogger("django_idempotency").disabled = False
-        pre_migrate.connect(refuse_to_drop_unfinished, sender=self)
-        post_migrate.connect(replace_plain_tables, sender=self)
+        _register_checks()
+        pre_migrate.connect(_lazy("management.migration_guard.refuse_to_drop_unfinished"), sender=self)
+        post_migrate.connect(_lazy("management.without_migrations.replace_plain_tables"), sender=self)
         post_migrate.connect(layouts.adapt_after_migrate, sender=self)
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
@@ -51,3 +58,24 @@ class IdempotencyConfig(AppConfig):
 
             start_rehearsal()
         current.cache_clear()  # Settings that are read from now on have their dotted paths imported.
+
+
+def _register_checks() -> None:
+    register(_lazy("checks.registered.check_settings"), _TAG)
+    register(_lazy("checks.registered.check_views"), _TAG)
+    register(_lazy("checks.registered.check_values"), _TAG)
+    register(_lazy("checks.registered.check_deployment"), _TAG, deploy=True)
+    register(_lazy("checks.registered.check_databases"), Tags.database, _TAG)
+    register(_lazy("checks.registered.check_names"), Tags.database, _TAG, deploy=True)
+    register(_lazy("operations.checks.check_operations"), _TAG)
+
+
+@cache  # ready() can run twice, and a signal keeps only a weak reference.
+def _lazy(path: str) -> Callable[..., Any]:
+    """Return a function that imports its code when it is called. A web worker neither checks nor migrates."""
+
+    def call(**arguments: Any) -> Any:
+        return import_string(f"{__package__}.{path}")(**arguments)
+
+    call.__name__ = call.__qualname__ = path.rpartition(".")[2]
+    return call

@@ -6,9 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import timedelta
-from functools import partial
 from typing import Any, NamedTuple
-from uuid import UUID
 
 from django.core.checks import CheckMessage, Error, Warning as CheckWarning
 from django.db import connections
@@ -17,20 +15,17 @@ from django.db.models import Count, F, Max, Min, Q
 from django.db.models.lookups import GreaterThan
 
 from ..conf import current
-from ..core.progress import Progress
 from ..core.states import State
 from ..core.wording import in_words, number_of
 from ..models import IdempotencyKey
 from ..monitoring import history
+from ..operations.checks import check_unanswered_calls
 from ..operations.discovery import load_operations
-from ..operations.open_calls import overdue
-from ..outbox.resending import count_overdue
-from ..outbox.staged_tasks import is_readable, measure_backlog
+from ..outbox.checks import check_unsent_tasks
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
-from ..storage.ages import claims_by_id, needs_review, span, stale_for
-from ..storage.base import skip_unreadable
+from ..storage.ages import needs_review, span, stale_for
 from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from .encryption import check_encryption_keys
@@ -72,10 +67,6 @@ _SLOW_SWEEPER = (
 # One daily run of ``prune`` may fail.
 _NO_PRUNING = timedelta(days=2)
 
-# How many claims are searched for calls without an answer, those with the oldest leases first. If there are more, these
-# show enough.
-_MOST_CLAIMS = 1000
-
 # Autovacuum looks at each table once a minute. In a minute, 2,000 claims a second (the most that was measured on two
 # cores) leave 250,000 dead rows. More than that is what vacuum could not remove.
 _MOST_DEAD = 250_000
@@ -90,8 +81,8 @@ def check_health(connection: BaseDatabaseWrapper, *, with_encryption: bool) -> I
     yield from _check_sweeper(connection.alias, troubled.unswept, troubled.longest_stale)
     if troubled.needs_review:
         yield from _report_reviews(connection.alias, troubled.needs_review)
-    yield from _check_unanswered_calls(connection.alias)
-    yield from _check_unsent_tasks(connection.alias)
+    yield from check_unanswered_calls(connection.alias)
+    yield from check_unsent_tasks(connection.alias, older_than=_NO_SWEEP)
     if with_encryption:
         is_deployment = find_occasion() is Occasion.DEPLOYMENT
         yield from check_encryption_keys(connection.alias, is_thorough=is_deployment)
@@ -176,25 +167,6 @@ def count_troubled(alias: str, *, unswept_after: timedelta = _NO_SWEEP) -> Troub
     return TroubledKeys(**totals)
 
 
-def _check_unsent_tasks(alias: str) -> Iterator[CheckMessage]:
-    backlog = measure_backlog(alias)
-    if backlog.oldest > _NO_SWEEP:
-        yield build_message(
-            "W073",
-            f"{alias!r} has {number_of(backlog.staged, 'unsent task')}, the oldest for {in_words(backlog.oldest)}.",
-            "The admin shows the last error of each. If there is none, run manage.py idempotency sweep, as a role "
-            "with rights on idempotency_staged_task.",
-        )
-    overdue = count_overdue(alias, by=_NO_SWEEP.total_seconds()) if is_readable(alias) else 0
-    if overdue:
-        yield build_message(
-            "W073",
-            f"{alias!r} has {number_of(overdue, 'sent task')} that no worker has reported on in time.",
-            "They wait in a long queue, or are lost. Check that workers and a sweeper run and keep up, and that "
-            "the workers have registered these tasks.",
-        )
-
-
 def _report_reviews(alias: str, number: int) -> Iterator[CheckMessage]:
     claims = unfinished_keys(alias).filter(needs_review()).annotate(age=span(Now(), F("claimed_at")))
     oldest: Any = claims.order_by("claimed_at").values_list("pk", "age", named=True).first()
@@ -206,44 +178,6 @@ def _report_reviews(alias: str, number: int) -> Iterator[CheckMessage]:
             f"No sweeper takes it up again. manage.py idempotency show {oldest.pk} says why, and how to ask the other "
             "system. Then decide in the admin. If you have fixed the cause, run manage.py idempotency resume.",
         )
-
-
-def _check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:
-    now = store_for(alias).now()
-    expired = unfinished_keys(alias).filter(lease_expires_at__lte=Now()).order_by("lease_expires_at")
-    first_ids = list(expired.values_list("pk", flat=True)[:_MOST_CLAIMS])  # Sorting whole rows takes much longer.
-    rows = claims_by_id(alias, first_ids).values_list("pk", "operation", "steps", named=True)
-    claims = ((claim.pk, partial(_find_time_left, claim, now)) for claim in rows)
-    unanswered = sorted(call for call in skip_unreadable(alias, claims) if call is not None)
-    if unanswered:
-        left, first = unanswered[0]
-        if left <= timedelta(0):
-            when = f"was forgotten {in_words(-left)} ago"
-        else:
-            when = f"will be forgotten in {in_words(left)}"
-        yield build_message(
-            "W051",
-            f"Other systems did not answer {number_of(len(unanswered), 'call')} on {alias!r}, and forget calls after "
-            f"some time. The first one {when}: {first}.",
-            f"manage.py idempotency show {first} says how to ask the other system. Then decide in the admin.",
-        )
-
-
-def _find_time_left(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
-    """Return for how long the other system remembers the open call of a claim. None if the call may be sent again."""
-    if not claim.operation:
-        return None
-    definition = load_operations().get(claim.operation)
-    if definition is None or claim.steps is None:
-        return None
-    call = Progress.from_documents(claim.operation, {}, claim.steps).open_call
-    if call is None or call.started_at is None:
-        return None
-    options = definition.options_of(call)
-    if not overdue(options, call, now=now):
-        return None
-    age = timedelta(seconds=now - call.started_at)
-    return options.retention - age, claim.pk
 
 
 def _check_pruning(alias: str) -> Iterator[CheckMessage]:

@@ -14,9 +14,9 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from ..checks import find_view_faults
 from ..checks.grouping import MessageGroup
 from ..checks.ids import short_id
+from ..checks.registered import find_view_faults
 from ..conf import current
 from ..core.wording import number_of, spell_duration
 from ..discovery.endpoints import Endpoint, find_endpoints

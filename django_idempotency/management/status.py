@@ -20,9 +20,9 @@ from django.core.checks import CheckMessage
 from django.core.management.base import CommandError
 from django.db import connections
 
-from ..checks import find_health_faults
 from ..checks.health import name_remedy
 from ..checks.ids import short_id
+from ..checks.registered import find_health_faults
 from ..conf import current
 from ..core.wording import visible
 from ..monitoring import history

@@ -19,7 +19,7 @@ from django.urls import reverse
 from django.utils import timezone
 
 from django_idempotency.celery_tasks import reports
-from django_idempotency.checks import find_health_faults
+from django_idempotency.checks.registered import find_health_faults
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import Declined, operation

@@ -18,7 +18,7 @@ from ninja.operation import Operation
 from ninja.security import django_auth
 
 from django_idempotency import drf
-from django_idempotency.checks import check_views
+from django_idempotency.checks.registered import check_views
 from django_idempotency.http import idempotent_view
 from django_idempotency.ninja import idempotent
 from tests.scenarios.site import rows

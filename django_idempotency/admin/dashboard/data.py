@@ -12,8 +12,8 @@ from django.db import Error as DatabaseFailure, connections
 from django.db.models import F, Max, Sum
 from django.db.models.functions import Coalesce
 
-from ...checks import find_health_faults
 from ...checks.ids import short_id
+from ...checks.registered import find_health_faults
 from ...conf import current
 from ...core.states import State
 from ...models import IdempotencyKey, OldestInFlight, OutcomeCount

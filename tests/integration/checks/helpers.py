@@ -14,7 +14,7 @@ from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.checks import check_views, find_view_faults
+from django_idempotency.checks.registered import check_views, find_view_faults
 from django_idempotency.drf import IdempotencyMixin, idempotent
 
 LEASED = IdempotencyMode.LEASED

@@ -24,7 +24,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import GenericViewSet
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.checks import check_views
+from django_idempotency.checks.registered import check_views
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import GENERIC

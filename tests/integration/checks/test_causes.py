@@ -9,7 +9,7 @@ from django.db import transaction
 from django.urls import path
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.checks import check_views
+from django_idempotency.checks.registered import check_views
 from django_idempotency.urls import protect
 
 from .helpers import ProtectedView, Site, UnprotectedView, bare, ids, of_views, plain_view

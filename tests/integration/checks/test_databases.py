@@ -13,9 +13,9 @@ from django.db.migrations.recorder import MigrationRecorder
 from django.test import override_settings
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.checks import check_databases, find_health_faults
 from django_idempotency.checks.databases import _check_partitions
 from django_idempotency.checks.health import HEALTH
+from django_idempotency.checks.registered import check_databases, find_health_faults
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_form
 from django_idempotency.monitoring import history

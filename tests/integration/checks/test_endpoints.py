@@ -21,7 +21,7 @@ from rest_framework.routers import DefaultRouter
 from rest_framework.viewsets import ModelViewSet
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
-from django_idempotency.checks import check_views
+from django_idempotency.checks.registered import check_views
 from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.functions import once

@@ -6,7 +6,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection
 
-from django_idempotency.checks import check_databases, check_settings
+from django_idempotency.checks.registered import check_databases, check_settings
 from tests.scenarios.transaction_helpers import postgres_only
 
 from .helpers import ids

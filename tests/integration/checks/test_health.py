@@ -17,8 +17,9 @@ from django.core.management.base import CommandError
 from django.db import connection, connections
 from django.utils import timezone
 
-from django_idempotency.checks import check_databases, health as judged
+from django_idempotency.checks import health as judged
 from django_idempotency.checks.health import HEALTH
+from django_idempotency.checks.registered import check_databases
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.management.reports import NEEDS_ATTENTION

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import django_idempotency
-from django_idempotency.checks import check_settings, check_views
+from django_idempotency.checks.registered import check_settings, check_views
 from tests.support.walkthrough import REPOSITORY
 
 pytestmark = pytest.mark.wide
@@ -21,8 +21,8 @@ IDS = re.findall(
 
 def test_every_id_has_a_heading_and_every_heading_an_id():
     """One that is missing would be a message without an explanation."""
-    folder = Path(django_idempotency.__file__).parent / "checks"
-    sources = "\n".join(file.read_text() for file in folder.glob("*.py"))
+    folder = Path(django_idempotency.__file__).parent
+    sources = "\n".join(file.read_text() for file in [*folder.glob("checks/*.py"), *folder.glob("*/checks.py")])
     assert set(re.findall(r'"([EW]\d{3})"', sources)) == set(IDS)
     assert len({each[1:] for each in IDS}) == len(IDS)
 

@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from django_idempotency.checks import check_operations
 from django_idempotency.operations import operation
+from django_idempotency.operations.checks import check_operations
 from django_idempotency.operations.definitions import registry
 
 pytestmark = pytest.mark.django_db

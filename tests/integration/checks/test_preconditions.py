@@ -3,8 +3,8 @@
 import pytest
 from django.contrib.auth.models import Group
 
-from django_idempotency.checks import check_settings, check_views
 from django_idempotency.checks.ids import short_id
+from django_idempotency.checks.registered import check_settings, check_views
 from django_idempotency.drf import PreconditionMixin
 from tests.support.accounts import routes, serve
 from tests.support.recipes import run_recipe

@@ -15,7 +15,7 @@ from django.db import connections
 
 from django_idempotency import IdempotencyPolicy
 from django_idempotency.admin import IdempotentModelAdmin
-from django_idempotency.checks import check_databases, check_deployment, check_settings, check_views
+from django_idempotency.checks.registered import check_databases, check_deployment, check_settings, check_views
 from django_idempotency.http import idempotent_view
 from django_idempotency.routers import KeyRouter
 from tests.support.recipes import run_recipe

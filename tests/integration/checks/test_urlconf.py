@@ -22,7 +22,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import GenericViewSet
 
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy
-from django_idempotency.checks import check_settings, check_views
+from django_idempotency.checks.registered import check_settings, check_views
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import by_user, by_user_or_session

@@ -26,7 +26,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import GenericViewSet
 
 from django_idempotency import Decision, IdempotencyPolicy, OutcomeRules
-from django_idempotency.checks import check_settings, check_views
+from django_idempotency.checks.registered import check_settings, check_views
 from django_idempotency.conf import current
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view

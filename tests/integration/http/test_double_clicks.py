@@ -12,7 +12,7 @@ from django.db import connections
 from django.test import Client
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.checks import check_views
+from django_idempotency.checks.registered import check_views
 from django_idempotency.models import IdempotencyKey
 from tests.support.form_urls import Groups
 

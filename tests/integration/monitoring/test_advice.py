@@ -10,7 +10,7 @@ from django.core.management import call_command
 from django.urls import reverse
 from django.utils import timezone
 
-from django_idempotency.checks import find_health_faults
+from django_idempotency.checks.registered import find_health_faults
 from django_idempotency.core.causes import Cause
 from django_idempotency.models import OutcomeCount
 from tests.support.records import claim

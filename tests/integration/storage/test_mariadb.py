@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import OperationalError, connections, transaction
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
-from django_idempotency.checks import check_databases
+from django_idempotency.checks.registered import check_databases
 from django_idempotency.claims.claim import HandlerResult
 from django_idempotency.claims.claiming import KeyedRequest, claim_key
 from django_idempotency.conf import current

@@ -31,8 +31,8 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
 from django_idempotency import IdempotencyPolicy
-from django_idempotency.checks import check_views
 from django_idempotency.checks.ids import short_id
+from django_idempotency.checks.registered import check_views
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.http import idempotent_view

@@ -1,18 +1,39 @@
-"""Checks of the declared operations. Their modules are imported, and nothing is called."""
+"""The system checks of operations: what is declared, and which calls wait for an answer."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import partial
+from typing import Any
+from uuid import UUID
 
 from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 
-from ..conf import current
-from ..core.wording import spell_duration
-from ..operations.definitions import CallOptions, Definition
-from ..operations.discovery import load_operations
-from .ids import build_message
+from ..checks.ids import build_message
+from ..conf import current, problems
+from ..core.progress import Progress
+from ..core.wording import in_words, number_of, spell_duration
+from ..storage import store_for
+from ..storage.ages import claims_by_id
+from ..storage.base import skip_unreadable
+from ..storage.causes import unfinished_keys
+from ..storage.dialects import Now
+from .definitions import CallOptions, Definition
+from .discovery import load_operations
+from .open_calls import overdue
+
+# How many claims are searched for calls without an answer, those with the oldest leases first. If there are more, these
+# show enough.
+_MOST_CLAIMS = 1000
+
+
+def check_operations(**_: Any) -> list[CheckMessage]:
+    """The modules of the operations are imported, and nothing is called."""
+    if problems():
+        return []
+    return list(check_definitions())
 
 
 def check_definitions() -> Iterator[CheckMessage]:
@@ -78,3 +99,41 @@ def _advise_retention(needed: timedelta) -> str:
     if needed > current().MAX_RETENTION:
         return f"{advice}, and IDEMPOTENCY['MAX_RETENTION'] too. Then run manage.py idempotency partitions."
     return f"{advice}."
+
+
+def check_unanswered_calls(alias: str) -> Iterator[CheckMessage]:
+    now = store_for(alias).now()
+    expired = unfinished_keys(alias).filter(lease_expires_at__lte=Now()).order_by("lease_expires_at")
+    first_ids = list(expired.values_list("pk", flat=True)[:_MOST_CLAIMS])  # Sorting whole rows takes much longer.
+    rows = claims_by_id(alias, first_ids).values_list("pk", "operation", "steps", named=True)
+    claims = ((claim.pk, partial(_find_time_left, claim, now)) for claim in rows)
+    unanswered = sorted(call for call in skip_unreadable(alias, claims) if call is not None)
+    if unanswered:
+        left, first = unanswered[0]
+        if left <= timedelta(0):
+            when = f"was forgotten {in_words(-left)} ago"
+        else:
+            when = f"will be forgotten in {in_words(left)}"
+        yield build_message(
+            "W051",
+            f"Other systems did not answer {number_of(len(unanswered), 'call')} on {alias!r}, and forget calls after "
+            f"some time. The first one {when}: {first}.",
+            f"manage.py idempotency show {first} says how to ask the other system. Then decide in the admin.",
+        )
+
+
+def _find_time_left(claim: Any, now: float) -> tuple[timedelta, UUID] | None:
+    """Return for how long the other system remembers the open call of a claim. None if the call may be sent again."""
+    if not claim.operation:
+        return None
+    definition = load_operations().get(claim.operation)
+    if definition is None or claim.steps is None:
+        return None
+    call = Progress.from_documents(claim.operation, {}, claim.steps).open_call
+    if call is None or call.started_at is None:
+        return None
+    options = definition.options_of(call)
+    if not overdue(options, call, now=now):
+        return None
+    age = timedelta(seconds=now - call.started_at)
+    return options.retention - age, claim.pk

@@ -1,0 +1,125 @@
+"""The checks that ``apps.py`` registers, and what the commands and the admin take from them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from django.conf import settings as django_settings
+from django.core.checks import CheckMessage
+
+from ..conf import current, problems
+from ..discovery.protections import drf_inspection, protections_of
+from ..discovery.views import views_in_use
+from . import settings, views
+from .caches import check_query_caches
+from .databases import check_database
+from .endpoints import check_endpoints
+from .grouping import MessageGroup, group_by_cause
+from .health import HEALTH, adjust_level
+from .ids import build_message, short_id
+from .names import check_vanished_names
+from .policies import resolve_policies
+from .values import check_annotations
+
+_HIDE_OTHERS = ("E030", "W031", "E032", "E033", "E035")
+"""After these faults, no others can be found. If they could be silenced, a neglected store would look healthy."""
+
+
+def check_settings(**_: Any) -> list[CheckMessage]:
+    """Check IDEMPOTENCY, and the databases and routers that it names."""
+    faults = [build_message("E001", message, hint) for message, hint in problems()]
+    if faults:
+        return faults  # The other checks need valid settings.
+    faults += settings.check_observe_only()
+    for alias in current().DATABASES:
+        faults += settings.check_alias(alias)
+    faults += settings.check_routing()
+    faults += settings.check_key_routers()
+    faults += settings.check_tenant_tables()
+    faults += settings.check_atomic_requests()
+    faults += settings.check_cors_headers()
+    faults += check_query_caches()
+    return faults
+
+
+def check_views(**_: Any) -> list[CheckMessage]:
+    return [cause.summarize() for cause in find_view_faults()]
+
+
+def find_view_faults() -> list[MessageGroup]:
+    """Return what is wrong with the views of ROOT_URLCONF, with all names for each cause."""
+    if problems():
+        return []
+    in_use = views_in_use()
+    protections = protections_of(in_use)
+    policies = resolve_policies(protections)
+
+    faults = list(views.check_in_force(in_use))
+    if drf_inspection():
+        from ..preconditions.checks import check_chosen_ids
+
+        faults += check_chosen_ids(in_use)
+    faults += views.check_outer_transactions(in_use)
+    faults += views.check_revision_middleware(in_use)
+    for protection in protections:
+        faults += views.check_protection(protection)
+    for alias in current().DATABASES:
+        faults += settings.check_isolation_option(alias, policies)
+    faults += settings.check_late_requests(policies)
+    faults += views.check_tenants(protections)
+    faults += views.check_derived_keys(protections)
+    faults += views.check_shared_names(protections)
+    faults += check_endpoints(in_use)
+    return group_by_cause(faults)
+
+
+def check_values(**_: Any) -> list[CheckMessage]:
+    if problems():
+        return []
+    return list(check_annotations())
+
+
+def check_deployment(**_: Any) -> list[CheckMessage]:
+    if problems() or django_settings.DEBUG or not current().FAILPOINTS_ENABLED:
+        return []
+    hint = "Enable FAILPOINTS_ENABLED in tests only."
+    return [build_message("W010", "An environment variable can make this process kill or stop itself.", hint)]
+
+
+def check_databases(
+    databases: Sequence[str] | None = None, *, with_encryption: bool = True, **_: Any
+) -> list[CheckMessage]:
+    """Check the databases that were named: these checks ask a server."""
+    aliases = _select_aliases(databases)
+    if not aliases:
+        return []
+    policies = resolve_policies(protections_of(views_in_use()))
+    faults: list[CheckMessage] = []
+    for alias in aliases:
+        faults += check_database(alias, policies, with_encryption=with_encryption)
+    return [adjust_level(fault) for fault in faults]
+
+
+def check_names(databases: Sequence[str] | None = None, **_: Any) -> list[CheckMessage]:
+    faults: list[CheckMessage] = []
+    for alias in _select_aliases(databases):
+        faults += check_vanished_names(alias)
+    return faults
+
+
+def _select_aliases(databases: Sequence[str] | None) -> list[str]:
+    """Return those of the databases that have keys. Only valid settings can tell."""
+    if not databases or problems():
+        return []
+    return [alias for alias in databases if alias in current().DATABASES]
+
+
+def find_health_faults(alias: str, *, with_encryption: bool = False) -> list[CheckMessage]:
+    """Return what ``status`` and the admin report about a database: what can change from one day to the next.
+
+    :param with_encryption: also look for missing encryption keys, which reads too many records for a page.
+    """
+    messages = check_databases(databases=[alias], with_encryption=with_encryption)
+    faults = [fault for fault in messages if short_id(fault) in HEALTH]
+    return [fault for fault in faults if short_id(fault) in _HIDE_OTHERS or not fault.is_silenced()]
