@@ -31,7 +31,6 @@ class IdempotencyConfig(AppConfig):
         from .internals.django.signals import wrap_receivers
         from .monitoring import counting  # noqa: F401
         from .retention import coverage
-        from .storage import layouts
 
         # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
         # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
@@ -39,7 +38,7 @@ class IdempotencyConfig(AppConfig):
         _register_checks()
         pre_migrate.connect(_lazy("management.migration_guard.refuse_to_drop_unfinished"), sender=self)
         post_migrate.connect(_lazy("management.without_migrations.replace_plain_tables"), sender=self)
-        post_migrate.connect(layouts.adapt_after_migrate, sender=self)
+        post_migrate.connect(_lazy("storage.after_migrate.adapt_after_migrate"), sender=self)
         post_migrate.connect(
             coverage.make_after_migrate, sender=self, dispatch_uid="django_idempotency.retention.coverage"
         )

@@ -7,7 +7,6 @@ import time
 from abc import ABC, abstractmethod
 from base64 import b64encode
 from collections.abc import Mapping
-from contextvars import ContextVar
 from datetime import datetime, timezone
 from importlib.util import find_spec
 from string import whitespace
@@ -19,11 +18,9 @@ from django.utils.datastructures import CaseInsensitiveMapping
 from django.utils.encoding import force_bytes
 
 from .core.policy import PolicyError
+from .webhooks import refusal_reasons
 
 __all__ = ["GitHubSignature", "ShopifySignature", "StandardWebhooksSignature", "StripeSignature"]
-
-refusal_reasons: ContextVar[list[str] | None] = ContextVar("idempotency_refusal_reasons", default=None)
-"""Collects why signatures refuse the current request, also those that a function of the project calls."""
 
 _WHITESPACE_AND_QUOTES = whitespace + "\"'"
 

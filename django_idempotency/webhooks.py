@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import asdict, dataclass, replace
 from datetime import timedelta
 from typing import Any
@@ -43,6 +44,10 @@ def webhook_policy(
 def is_webhook(policy: IdempotencyPolicy) -> bool:
     """Return ``True`` if ``webhook_policy`` has made the policy, even if a decorator has replaced a field of it."""
     return isinstance(policy.fingerprint, EventRules) or isinstance(policy.scope, WebhookScope)
+
+
+refusal_reasons: ContextVar[list[str] | None] = ContextVar("idempotency_refusal_reasons", default=None)
+"""Collects why signatures refuse the current request, also those that a function of the project calls."""
 
 
 @dataclass(frozen=True, repr=False)

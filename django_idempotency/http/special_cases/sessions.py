@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any
 
 from django.conf import settings
@@ -25,7 +25,6 @@ from ...core.errors import (
 )
 from ...internals.django.db import cannot_commit
 from ...internals.django.sessions import allow_expiry, prevent_saving, read_anew
-from ...storage.mariadb import give_way_to_backups
 from ...transactions.errors import transient_cause
 
 
@@ -146,7 +145,7 @@ def _save_unless_locked(session: SessionStore, alias: str) -> None:
     """
     row = session.model.objects.filter(pk=session.session_key).values("pk")
     try:
-        with transaction.atomic(using=alias), connections[alias].execute_wrapper(give_way_to_backups):
+        with transaction.atomic(using=alias), _giving_way_to_backups(alias):
             # Under a stricter isolation level, a needless write would conflict with those of other requests.
             is_changed = session.modified or SessionStore(session.session_key).load() != dict(session.items())
             if is_changed and row.select_for_update(skip_locked=True):
@@ -167,3 +166,11 @@ def _has_lost_row(session: SessionStore) -> bool:
     key = session.session_key
     rows = session.model.objects.using(router.db_for_write(session.model))
     return key is not None and not rows.filter(session_key=key).exists()
+
+
+def _giving_way_to_backups(alias: str) -> AbstractContextManager[object]:
+    if connections[alias].vendor != "mysql":
+        return nullcontext()
+    from ...storage.mariadb import give_way_to_backups
+
+    return connections[alias].execute_wrapper(give_way_to_backups)

@@ -13,7 +13,7 @@ from ...awaiting import awaited
 from ...claims.claiming import refuse_outage
 from ...core.errors import IdempotencyError, InvalidSignature, MalformedBody, MethodNotAllowed, without_arguments
 from ...notices import log_once
-from ...signatures import refusal_reasons
+from ...webhooks import refusal_reasons
 from ..bodies import BROKEN_OFF, call_and_rewind
 from ..plan import Plan
 

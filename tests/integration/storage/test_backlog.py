@@ -12,7 +12,7 @@ from django_idempotency.models import Deadline, IdempotencyKey
 from django_idempotency.operations.definitions import Happened
 from django_idempotency.recovery.outside_answers import answer_call
 from django_idempotency.storage import backlog
-from django_idempotency.storage.layouts import adapt_after_migrate
+from django_idempotency.storage.after_migrate import adapt_after_migrate
 from tests.support.backends import SERVER, on_both_stores
 from tests.support.backlogs import copy_claim
 from tests.support.keys import Keys, new_claim

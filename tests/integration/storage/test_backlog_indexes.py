@@ -11,7 +11,7 @@ from django.db import OperationalError, connections
 from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.management.without_migrations import replace_plain_tables
 from django_idempotency.storage import backlog, backlog_indexes
-from django_idempotency.storage.layouts import adapt_after_migrate
+from django_idempotency.storage.after_migrate import adapt_after_migrate
 from tests.support.backends import on_mariadb
 from tests.support.keys import Keys, new_claim
 

@@ -1,0 +1,62 @@
+"""Adapt the tables to what may change after the migrations were applied, such as the arrival of Citus."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from . import backlog_indexes, citus
+from .layouts import is_flat
+
+_PARTITIONED = """
+SELECT nspname = current_schema() FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+WHERE c.oid = to_regclass('idempotency_key_in_flight')
+"""
+
+_FLATTEN = (
+    "SET LOCAL lock_timeout = '5s'",
+    "ALTER TABLE idempotency_key RENAME TO idempotency_key_partitioned",
+    "CREATE TABLE idempotency_key (LIKE idempotency_key_partitioned INCLUDING CONSTRAINTS, PRIMARY KEY (id))",
+    # An expired record may have the id of a later one, or of a claim, which has no expiry.
+    (
+        "INSERT INTO idempotency_key SELECT DISTINCT ON (id) * FROM idempotency_key_partitioned "
+        "ORDER BY id, expires_at DESC NULLS FIRST"
+    ),
+    "CREATE INDEX idempotency_key_expiry ON idempotency_key (state, expires_at)",
+    "DROP FUNCTION IF EXISTS idempotency_record_v1, idempotency_record_v2",  # They take a row of the old table.
+    "DROP TABLE idempotency_key_partitioned",
+    *(f"CREATE INDEX {name} ON idempotency_key {parts}" for name, parts in backlog_indexes.POSTGRESQL_INDEXES.items()),
+    "DROP FUNCTION IF EXISTS idempotency_two_phase_v1 CASCADE",
+    "DROP TABLE IF EXISTS idempotency_two_phase",
+)
+
+
+def adapt_after_migrate(using: str, **_: Any) -> None:
+    """A receiver of ``post_migrate``. Its errors fail the command, since keys would not be safe."""
+    connection = connections[using]
+    if connection.vendor != "postgresql":
+        return
+    if is_flat(using):
+        _flatten(connection)
+    elif citus.is_installed(connection):
+        citus.install_triggers(connection)
+
+
+def _flatten(connection: BaseDatabaseWrapper) -> None:
+    """Move all keys into one plain table. Workers that expect partitions refuse each request from then on."""
+    with connection.cursor() as cursor:
+        cursor.execute(_PARTITIONED)
+        if (is_own := cursor.fetchone()) is None:
+            return
+        if not is_own[0]:
+            raise ImproperlyConfigured(
+                f"{connection.alias!r} sees the keys of another schema. Put only its own into its search_path."
+            )
+        with transaction.atomic(using=connection.alias):
+            # A snapshot from before the lock would lack the last records.
+            cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            for statement in _FLATTEN:
+                cursor.execute(statement)
