@@ -41,6 +41,7 @@ from ..transactions.request import RequestTransactions
 from ..transactions.state import is_used
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
+from .early_tasks import watch_celery
 from .hooks import PHASED_CLAIM, UNPACK_BY_OPERATION, load_hook
 from .leased import LeasedClaim
 
@@ -126,6 +127,7 @@ def claim_key(
             reporter.report_arrival(outcome_of(error))
         raise
     if replay is None:
+        watch_celery()
         return attempt
     attempt.guards.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)

@@ -23,6 +23,7 @@ from .claim import Claim, find_current_claim
 is_staging: ContextVar[bool] = ContextVar("django_idempotency_is_staging", default=False)
 """Whether ``stage()`` is building a message. Celery sends its signal then, although nothing is published."""
 
+_watches_celery = Event()
 _watches_eager = Event()
 
 _eager_sender: ContextVar[Claim | None] = ContextVar("django_idempotency_eager_sender", default=None)
@@ -38,8 +39,7 @@ _WARNING = (
 
 def watch_queues() -> None:
     """Connect to the signal of each queue that is installed."""
-    with suppress(ModuleNotFoundError):
-        import_module("celery.signals").before_task_publish.connect(_check_celery_task)
+    watch_celery()
     for package in ("django.tasks", "django_tasks"):  # The second is the backport.
         with suppress(ModuleNotFoundError):
             import_module(f"{package}.signals").task_enqueued.connect(_check_django_task)
@@ -51,6 +51,13 @@ def watch_queues() -> None:
         huey.signal("enqueued")(_check_huey_task)
     if apps.is_installed("django_q"):
         import_module("django_q.signals").pre_enqueue.connect(_check_django_q_task)
+
+
+def watch_celery() -> None:
+    """Connect once the project has imported Celery. That import takes longer than the one of this whole package."""
+    if not _watches_celery.is_set() and sys.modules.get("celery.signals"):
+        import_module("celery.signals").before_task_publish.connect(_check_celery_task)
+        _watches_celery.set()
 
 
 def watch_eager_tasks() -> None:
