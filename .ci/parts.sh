@@ -29,13 +29,13 @@ part_other_packages() {
 # The latest release's example project, with that release's tests of it, on today's package.
 part_released_example() {
     install_project
-    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.released_example -q
+    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.released_example -q
 }
 
 # The same generated viewsets and clients on the latest release and on today's package.
 part_differences() {
     install_project
-    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.differences
+    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.differences
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
@@ -70,7 +70,7 @@ part_mariadb() {
     install_galera
     start_mariadb
     .venv/bin/python -m pytest -n3 "${DATABASE_TESTS[@]}"
-    .venv/bin/python -m pytest -q -n0 --tier=thorough tests/clusters/test_galera.py
+    .venv/bin/python -m pytest -q -n0 --tier=thorough tests/acceptance/clusters/test_galera.py
 }
 
 part_mysql() {

@@ -34,7 +34,7 @@ TIERS = ("quick", "wide", "full", "thorough")
 LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "clusters": "thorough", "extras": "full"}
 """Not even imported before these tiers: they need packages and services that most machines lack."""
 
-collect_ignore = ["stacks"]
+collect_ignore = ["packages/stacks"]
 """In no tier: ``tox -e stacks`` installs its packages, and names the folder."""
 
 MOST_WORKERS = 4
@@ -106,7 +106,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def tier_of(path: Path) -> str | None:
     """Return the tier of a whole folder or file without importing it, which would take seconds for all of them."""
     if not path.is_file():
-        return LATER_FOLDERS.get(path.name) if path.parent == Path(__file__).parent else None
+        return LATER_FOLDERS.get(path.name) if path.parent.parent == Path(__file__).parent else None
     mark = re.search(rb"^pytestmark = \[?pytest\.mark\.(\w+)", path.read_bytes(), re.MULTILINE)
     return mark[1].decode() if mark else None
 

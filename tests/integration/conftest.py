@@ -1,6 +1,6 @@
 """Fixtures that integration tests share."""
 
-from tests.scenarios.conftest import own_flush
+from tests.acceptance.scenarios.conftest import own_flush
 from tests.support.backends import backend, keys, rival
 from tests.support.fixtures import any_alias, committed, crowd, quick_flush, two_aliases
 from tests.support.laboratory import lab, laboratory_database, mariadb_database, shared_lab, shared_schema, sqlite_file

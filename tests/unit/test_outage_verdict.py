@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.outage.verdict import judge
+from tests.programs.outage.verdict import judge
 
 INTENT = "healthy-9"
 BOOKING, RECEIPT = (INTENT, "booking", "b1"), (INTENT, "receipt", "r1")

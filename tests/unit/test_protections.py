@@ -1,6 +1,6 @@
 import pytest
 
-from tests.protections import EXPECTED_IN, NOTICED_LATER, PACKAGE, PROJECT, PROTECTIONS, Edit
+from tests.programs.protections import EXPECTED_IN, NOTICED_LATER, PACKAGE, PROJECT, PROTECTIONS, Edit
 
 
 @pytest.mark.parametrize("protection", PROTECTIONS)

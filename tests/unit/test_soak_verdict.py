@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.soak.verdict import judge
+from tests.programs.soak.verdict import judge
 
 PAID = ("a", 201, '{"booking": "b1", "charge": "c1"}')
 BOOKING, RECEIPT = ("a", "booking", "b1"), ("a", "receipt", "r1")

@@ -1,4 +1,4 @@
-"""``IdempotentModelAdmin`` where projects do more with it than its guide shows. Clicks are in tests/browser."""
+"""``IdempotentModelAdmin`` where projects do more with it than its guide shows. Clicks are tested in a browser."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from django.core.management import CommandError, call_command
 from django.db import connection
 
 from django_idempotency.checks.registered import check_databases, check_settings
-from tests.scenarios.transaction_helpers import postgres_only
+from tests.acceptance.scenarios.transaction_helpers import postgres_only
 
 from .helpers import ids
 

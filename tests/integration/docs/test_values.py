@@ -1,4 +1,4 @@
-"""Objects of other packages as they are stored. The payment of the guide is in tests/extras/test_stripe.py."""
+"""Objects of other packages as they are stored. The payment of the guide is in tests/packages/extras/test_stripe.py."""
 
 from decimal import Decimal
 

@@ -20,7 +20,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
-from tests.scenarios.conftest import committed, own_flush
+from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
 from tests.support.versioned import make_model, serializer_of, serve_model
 

@@ -8,7 +8,7 @@ from django.db import connections, models
 from django.db.utils import ConnectionHandler
 from rest_framework.response import Response
 
-from tests.scenarios.conftest import committed, own_flush
+from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.versioned import assert_each_tag_passes_once, make_model, serializer_of, serve_model
 
 __all__ = ["committed", "make_model", "own_flush", "serve_model"]

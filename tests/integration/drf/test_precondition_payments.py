@@ -19,8 +19,8 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery.decisions import resolve_by_person
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
+from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.integration.recovery.test_properties import run_and_kill
-from tests.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
 from tests.support.order_programs import Action, Payment, Shop
 from tests.support.versioned import concurrency_fields, make_model, serve_model

@@ -22,8 +22,8 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
+from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.integration.recovery.test_properties import run_and_kill
-from tests.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
 from tests.support.order_programs import Action, Payment
 from tests.support.versioned import concurrency_fields, make_model, serializer_of, serve_model

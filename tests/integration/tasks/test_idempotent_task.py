@@ -1,4 +1,4 @@
-"""``IdempotentTask``: what becomes of the errors of a key. What brokers and killed workers do is in tests/celery."""
+"""``IdempotentTask``: what becomes of the errors of a key. Brokers and kills are in tests/acceptance/celery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Celery tasks as functions, and when they are due. What brokers do to them is in tests/celery."""
+"""The Celery tasks as functions, and when they are due. What brokers do to them is in tests/acceptance/celery."""
 
 from __future__ import annotations
 

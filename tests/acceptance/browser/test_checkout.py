@@ -1,0 +1,246 @@
+"""The page of the demo: whatever goes wrong, whoever tries again pays once with protection, and twice without."""
+
+from __future__ import annotations
+
+import json
+import os
+import struct
+from pathlib import Path
+
+import httpx
+import pytest
+from django.db import connection
+from selenium.common.exceptions import WebDriverException
+from selenium.webdriver.common.keys import Keys
+
+from example_project.demo.checkout.network import checkout
+from example_project.demo.client import send
+from example_project.demo.processor import ProcessorServer
+from tests.support.browser import browsing
+from tests.support.commits import delete_everything
+from tests.support.servers import url_of_tests
+from tests.support.waiting import eventually
+
+PICTURE = Path(__file__).resolve().parents[3] / "docs/_static/checkout.png"
+PATIENCE = 60.0
+"""Seconds. A killed worker holds its key for three, and then the page tries again."""
+
+TROUBLES = {
+    "nothing": 1,
+    "request": 1,
+    "answer": 2,
+    "tap": 2,
+    "reload": 2,
+    "rekey": 2,
+    "close": 2,
+    "worker": 2,
+    "bank": 2,
+}
+"""How often somebody pays without protection."""
+
+# For the tables: what the page does is committed.
+pytestmark = pytest.mark.django_db
+
+
+@pytest.fixture(scope="module")
+def processor():
+    with ProcessorServer() as processor:
+        yield processor
+
+
+@pytest.fixture(scope="module")
+def opened(django_db_setup, django_db_blocker, processor, tmp_path_factory):
+    if connection.vendor != "postgresql":
+        pytest.skip("a browser and a server need a database that both can use at once")
+    environment = {
+        "DATABASE_URL": url_of_tests(),
+        "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
+        "PROCESSOR_URL": processor.url,
+        "PROCESSOR_TIMEOUT": "20",
+    }
+    with django_db_blocker.unblock():
+        with (
+            checkout(processor.control, environment) as (network, _),
+            browsing(network.url, tmp_path_factory.mktemp("profile")) as opened,
+        ):
+            yield opened
+        delete_everything()
+
+
+@pytest.fixture
+def browser(opened):
+    """Somebody who has not been here before."""
+    opened.resize(1200, 700)
+    opened.prefer("light")
+    opened.open("/page.js")
+    opened.ask("localStorage.clear()")
+    opened.open("/")
+    assert until_ready(opened) == "Pay €20"
+    return opened
+
+
+def until_ready(browser):
+    """What the button says as soon as it is the customer's turn."""
+    looking = """
+        const [pay, again] = document.querySelectorAll("#pay, #again");
+        return pay.disabled && again.hidden ? null : pay.innerText;
+    """
+
+    def look():
+        try:
+            if browser.path == "/closed/":
+                browser.change_tab("/")
+            return browser.ask(looking)
+        except WebDriverException:  # the page is being reloaded
+            return None
+
+    return eventually(look, "the page answers", within=PATIENCE)
+
+
+def pay(browser):
+    """Try until it is paid, as everybody does."""
+    for _ in range(3):
+        if until_ready(browser).startswith("Paid"):
+            return
+        browser.one("#pay").click()
+    assert until_ready(browser).startswith("Paid"), [row.text for row in browser.all("#rows tr")]
+
+
+def until_said(browser, result, text):
+    eventually(lambda: text in browser.one(f"{result} output").text, f"{text!r} in {result}", within=PATIENCE)
+
+
+@pytest.mark.parametrize("trouble", TROUBLES)
+def test_with_protection_there_is_one_charge_and_without_there_may_be_two(browser, processor, trouble):
+    charged = []
+    for result, expected in (("#without", TROUBLES[trouble]), ("#with", 1)):
+        before = len(processor.control.effects())
+        browser.one(f"[value={trouble}]").click()
+        pay(browser)
+        until_said(browser, result, "YOU PAID TWICE, €40" if expected == 2 else "YOU PAID ONCE")
+        charged.append(len(processor.control.effects()) - before)
+        browser.one("#again").click()
+        until_ready(browser)
+    assert charged == [TROUBLES[trouble], 1]
+
+
+def test_what_a_browser_repeats_by_itself_is_not_a_second_try(browser, processor):
+    """Chromium does so on a connection that it had opened before."""
+    customer = httpx.post(f"{browser.server}/checkout/customers/", trust_env=False, timeout=60).json()
+    body = {"card": "good"}
+    headers = {
+        "Authorization": f"Token {customer['token']}",
+        "Content-Type": "application/json",
+        "Goes-Wrong": "answer",
+    }
+    before = len(processor.control.effects())
+    for _ in range(2):
+        url = f"{browser.server}/unprotected/orders/{customer['order']}/pay/"
+        assert send(url, json.dumps(body).encode(), list(headers.items())).lost
+    assert len(processor.control.effects()) == before + 1
+
+
+def test_it_opens_with_what_charges_twice(browser):
+    assert not browser.one("#protection").is_selected()
+    assert browser.one("[value=answer]").is_selected()
+
+
+def test_the_key_survives_a_reload_and_a_new_order_has_another(browser):
+    def key():
+        # In one step, because the page replaces its rows each time that it asks the server.
+        return browser.ask("return document.querySelector('#rows td').innerText")
+
+    first = key()
+    browser.driver.refresh()
+    until_ready(browser)
+    assert key() == first
+    pay(browser)
+    browser.one("#again").click()
+    assert until_ready(browser) == "Pay €20"
+    assert key() != first
+
+
+def test_after_a_reload_with_a_new_key_the_order_refuses_a_second_charge(browser, processor):
+    def last_row():
+        return browser.ask("return document.querySelector('#rows tr:last-child').innerText")
+
+    before = len(processor.control.effects())
+    browser.one("#protection").click()
+    browser.one("[value=rekey]").click()
+    browser.one("#pay").click()
+    assert until_ready(browser) == "No answer. Try again"
+    eventually(lambda: "answered 201" in last_row(), "the first key has paid", within=PATIENCE)
+    pay(browser)
+    eventually(lambda: "answered 409" in last_row(), "the new key is refused", within=PATIENCE)
+    assert "new key" in last_row()
+    until_said(browser, "#with", "YOU PAID ONCE")
+    assert len(processor.control.effects()) == before + 1
+
+
+def test_the_switch_starts_a_new_order_after_a_payment(browser, processor):
+    pay(browser)
+    for is_protected, charges in ((True, 1), (False, 2)):
+        before = len(processor.control.effects())
+        browser.one("#protection").click()
+        assert until_ready(browser) == "Pay €20"
+        assert browser.one("#protection").is_selected() == is_protected
+        assert browser.driver.switch_to.active_element == browser.one("#protection")
+        pay(browser)
+        until_said(browser, "#with", "YOU PAID ONCE")
+        until_said(browser, "#without", "YOU PAID TWICE")
+        assert len(processor.control.effects()) == before + charges
+
+
+def test_the_button_tells_an_error_from_silence(browser):
+    browser.one("[value=bank]").click()
+    browser.one("#pay").click()
+    assert until_ready(browser) == "Error 500. Try again"
+
+
+def test_without_scripts_it_says_what_to_do(browser):
+    with browser.without_scripts():
+        browser.open("/")
+        assert "allow JavaScript" in browser.one(".checkout").text
+
+
+def test_by_keyboard_alone(browser):
+    assert browser.tab() == browser.one("#protection")
+    browser.press(Keys.SPACE)
+    assert browser.tab() == browser.one("#pay")
+    browser.press(Keys.ENTER)
+    assert until_ready(browser) == "No answer. Try again"
+    browser.ask("document.querySelector('#pay').focus()")
+    browser.press(Keys.ENTER)
+    until_said(browser, "#with", "YOU PAID ONCE")
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_nothing_is_in_the_way_of_whoever_cannot_see_or_point(browser, scheme):
+    browser.prefer(scheme)
+    pay(browser)
+    assert browser.barriers("body") == []
+
+
+def test_on_a_telephone_the_result_is_in_sight(browser):
+    browser.resize(390, 800)
+    pay(browser)
+    until_said(browser, "#without", "YOU PAID TWICE")
+    assert browser.ask("return document.documentElement.scrollWidth") <= 390
+    assert browser.ask("return document.querySelector('#without').getBoundingClientRect().bottom") <= 800
+
+
+def test_the_readme_has_a_picture_of_it(browser, tmp_path):
+    """``IDEMPOTENCY_SCREENSHOTS=1`` takes it anew. Otherwise it is seen whether it is of such a page still."""
+    taken = PICTURE if os.environ.get("IDEMPOTENCY_SCREENSHOTS") else tmp_path / PICTURE.name
+    browser.one("[value=rekey]").click()
+    pay(browser)
+    browser.one("#again").click()
+    pay(browser)
+    until_said(browser, "#with", "YOU PAID ONCE")
+    browser.picture(taken, height=browser.ask("return document.querySelector('main').offsetHeight"))
+    width, height = size_of_png(taken)
+    assert size_of_png(PICTURE) == (width, pytest.approx(height, rel=0.1))
+
+
+def size_of_png(path):
+    return struct.unpack(">II", path.read_bytes()[16:24])

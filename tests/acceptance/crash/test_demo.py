@@ -1,0 +1,163 @@
+"""The demo is a promise of the README: it ends by itself, says what was not seen, and leaves nothing behind."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+from urllib.parse import urlsplit, urlunsplit
+from uuid import uuid4
+
+import httpx
+import pytest
+from django.db import connection
+
+ROOT = Path(__file__).parents[3]
+PATIENT = 250
+"""Seconds. The whole demo takes under a minute on a machine that does nothing else."""
+
+pytestmark = [
+    pytest.mark.thorough,
+    pytest.mark.timeout(2 * PATIENT),
+    pytest.mark.django_db(transaction=True),
+    pytest.mark.skipif("connection.vendor != 'postgresql'", reason="the demo races on PostgreSQL"),
+]
+
+
+@pytest.fixture
+def start():
+    """Start the demo on a database of its own; whatever a test leaves running is ended."""
+    name = f"demo_{uuid4().hex}"
+    with connection.cursor() as cursor:
+        cursor.execute(f'CREATE DATABASE "{name}"')
+    url = urlunsplit(urlsplit(os.environ["DATABASE_URL"])._replace(path=f"/{name}"))
+    started = []
+
+    def start(*arguments, **environment):
+        process = subprocess.Popen(
+            [sys.executable, "-m", "example_project.demo", f"--database={url}", *arguments],
+            cwd=ROOT,
+            env={**os.environ, **environment},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        started.append(process)
+        return process
+
+    yield start
+    for process in started:
+        process.kill()
+        process.communicate()
+    with connection.cursor() as cursor:
+        cursor.execute(f'DROP DATABASE "{name}" WITH (FORCE)')
+
+
+def read_until(process, text):
+    """Read the demo's output up to a line with ``text``, and return its lines; fail where it ends before."""
+    read = []
+    for line in process.stdout:
+        read.append(line)
+        if text in line:
+            return read
+    raise AssertionError(f"{text!r} is not in:\n{''.join(read)}")
+
+
+def listening(line):
+    return int(line.rsplit(":", 1)[1].split("/")[0])
+
+
+def answers(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def falls_silent(port, within=60.0):
+    """A server whose owner was killed sees that for itself, so nobody says when it has ended."""
+    deadline = time.monotonic() + within
+    while answers(port) and time.monotonic() < deadline:
+        time.sleep(0.05)
+    return not answers(port)
+
+
+def test_what_is_not_seen_is_said_and_is_an_error(start):
+    # Without this the library lets a request without a key through, and the demo claims that it is refused.
+    output, _ = (process := start(IDEMPOTENCY_REQUIRED="false")).communicate(timeout=PATIENT)
+    assert process.returncode == 1, output
+    assert "[NOT SEEN] no key: 400 missing-key" in output
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+def test_however_it_ends_it_takes_its_servers_with_it(start, number):
+    process = start("--verbose")
+    ports = [listening(read_until(process, f"The {server} listens on")[-1]) for server in ("card processor", "API")]
+    read_until(process, "[ok]")
+    process.send_signal(number)
+    output, _ = process.communicate(timeout=PATIENT)
+    assert process.returncode == (-number if number == signal.SIGKILL else 128 + number)
+    assert "Traceback" not in output
+    assert all(falls_silent(port) for port in ports)
+
+
+def test_customers_are_charged_twice_without_protection_and_never_with_it(start):
+    output, _ = (process := start()).communicate(timeout=PATIENT)
+    assert process.returncode == 0, output
+    assert output.count("CHARGED TWICE") == 1
+    assert re.search(r"^  charged twice +1 +0$", output, re.MULTILINE), output
+    assert "12 -> 8 -> 4 -> 0" in output, "the outage drains"
+    assert "No hostname was supplied" not in output
+    assert "\033" not in output, "colours are for terminals"
+
+
+def test_it_serves_a_page_to_try_and_an_admin_with_work_until_ctrl_c(start):
+    process = start("--serve")
+    page = read_until(process, "http://")[-1].split()[-1]
+    assert "Try to get charged twice" in httpx.get(page, trust_env=False, timeout=PATIENT).text
+    admin = read_until(process, "/admin/")[-1]
+    # What it says is all that another terminal has.
+    told = dict(each.split("=", 1) for each in shlex.split(read_until(process, "export ")[-1])[1:])
+    status = subprocess.run(
+        shlex.split(read_until(process, "idempotency status")[-1]),
+        cwd=ROOT,
+        env={"PATH": os.environ["PATH"], **told},
+        capture_output=True,
+        check=False,  # a key needs review
+        text=True,
+        timeout=PATIENT,
+    )
+    assert re.search(r"^  held +1$", status.stdout, re.MULTILINE), status
+    # The held payment becomes stale after a few seconds, which a slow machine needs to start the command.
+    assert re.search(r"^  stale +(0|1, including 1 held)$", status.stdout, re.MULTILINE), status
+    assert re.search(r"^  needs review +1$", status.stdout, re.MULTILINE), status
+    process.send_signal(signal.SIGINT)
+    process.communicate(timeout=PATIENT)
+    assert process.returncode == 0
+    assert all(falls_silent(port) for port in (listening(page), listening(admin)))
+
+
+def test_a_database_that_does_not_answer_is_said(start):
+    output, _ = (process := start("--database=postgres://me:secret@127.0.0.1:1/mine")).communicate(timeout=PATIENT)
+    assert process.returncode == 1
+    assert "does not answer" in output
+    assert "Traceback" not in output
+    assert "secret" not in output
+
+
+def test_without_postgresql_it_passes_on_sqlite_and_ignores_the_users_database_and_broker(tmp_path):
+    script = (
+        "import runpy; from example_project.demo import postgres; "
+        "postgres.chosen_version = lambda: '99'; runpy.run_module('example_project.demo', run_name='__main__')"
+    )
+    users = {"DATABASE_URL": f"sqlite:///{tmp_path}/mine.sqlite3", "CELERY_BROKER_URL": "memory://localhost/"}
+    environment = {**os.environ, **users, "CI": "", "IDEMPOTENCY_POSTGRES": ""}
+    output = subprocess.check_output(
+        [sys.executable, "-c", script], cwd=ROOT, env=environment, stderr=subprocess.STDOUT
+    )
+    assert b"This run uses SQLite. It leaves out" in output
+    assert list(tmp_path.iterdir()) == []

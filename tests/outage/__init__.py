@@ -1,1 +1,0 @@
-"""A shop recovers from the outage of a bank: ``python -m tests.outage --help``."""

@@ -1,0 +1,66 @@
+"""The receiver of the Checkout guide, behind the webhook view of dj-stripe."""
+
+from datetime import datetime, timezone
+from importlib import import_module
+from unittest.mock import patch
+
+import pytest
+from django.urls import include, path
+from djstripe.models import Event, Session, WebhookEndpoint
+
+from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.testing.operations import recover_operations
+from example_project.bookshop.models import Credit, Order, Shipment
+from tests.acceptance.scenarios.conftest import committed, own_flush
+from tests.packages.extras.bookshop_fixtures import SECRET, imported_shop, shop
+
+__all__ = ["committed", "imported_shop", "own_flush", "shop"]
+
+
+@pytest.fixture(autouse=True)
+def endpoint(shop, settings):
+    import_module("example_project.bookshop.receivers")
+    settings.ROOT_URLCONF.urlpatterns.append(path("stripe/", include("djstripe.urls")))
+    endpoint = WebhookEndpoint.objects.create(id="we_1", secret=SECRET, enabled_events=["*"], livemode=False)
+    shop.webhook_url = f"/stripe/webhook/{endpoint.djstripe_uuid}/"
+
+
+def test_djstripe_fulfils_a_delayed_payment_once(shop):
+    session = shop.start()
+    shop.stripe.complete(session, "unpaid")
+    shop.deliver()
+    assert Order.objects.get().status == "paying"
+    for _ in range(2):
+        shop.stripe.change(session, "async_payment_succeeded", payment_status="paid")
+    shop.deliver()
+    assert Shipment.objects.get().order.session == Session.objects.get().id
+
+
+def test_djstripe_fulfils_on_redelivery_after_the_receiver_has_failed(shop):
+    shop.stripe.complete(shop.start())
+    with patch.object(Shipment, "save", side_effect=RuntimeError), pytest.raises(RuntimeError):
+        shop.deliver(shop.stripe.events)
+    shop.deliver()
+    assert Shipment.objects.count() == 1
+
+
+def test_djstripe_extends_a_subscription_by_an_invoice_with_two_event_ids(shop):
+    shop.start("club")
+    end = datetime(2027, 2, 1, tzinfo=timezone.utc)
+    shop.stripe.change(shop.stripe.pay_invoice("subscription_cycle", (2000, end)), "paid")
+    shop.deliver()
+    assert Event.objects.filter(type="invoice.paid").count() == 2
+    assert Order.objects.get().paid_until == end
+
+
+def test_an_event_from_djstripe_answers_an_open_call(shop):
+    order = Order.objects.create(owner=shop.user, product="club")
+    shop.stripe.faults["payment_intent"] = ["saved 500"]
+    with pytest.raises(OutcomeUnknown):
+        shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="card")
+    shop.deliver(shop.stripe.events[-1:])
+    shop.stripe.objects.clear()  # A look-up must not be what finds the answer.
+    recover_operations()
+    shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="card")
+    assert shop.stripe.posts == ["payment_intent"]
+    assert Credit.objects.count() == 1

@@ -1,0 +1,39 @@
+"""django-oscar-api: an API that was written without this package, under one call of ``protect()``."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+from django.db import connection
+
+from tests.support.fixtures import empty_database
+from tests.support.recipes import find_recipe
+
+__all__ = ["empty_database"]
+
+BUYERS = ["customer", "guest with a cookie", "guest with a header"]
+
+
+def test_the_shop_is_protected_in_five_lines():
+    assert len([line for line in find_recipe("whole-api.md", "oscarapi").splitlines() if line]) <= 5
+
+
+@pytest.mark.skipif(connection.vendor != "postgresql", reason="the shop needs an empty database of PostgreSQL")
+def test_a_repeated_and_a_raced_checkout_make_one_order_for_customers_and_guests(empty_database):
+    shop = subprocess.run(
+        [sys.executable, "-m", "tests.packages.extras.oscar_shop"],
+        env=os.environ | {"DATABASE_URL": empty_database},
+        capture_output=True,
+        check=False,
+        text=True,
+    )
+    assert shop.returncode == 0, shop.stderr
+    results = json.loads(shop.stdout)
+    assert results["repeat"] == {each: {"statuses": [200, 200], "orders": 1, "same body": True} for each in BUYERS}
+    assert results["race"] == {each: {"statuses": [200, 409, 200], "orders": 1, "same body": True} for each in BUYERS}
+    assert results["unprotected"] == ["/api/login/"]
+    assert results["checks"] == []

@@ -1,0 +1,1 @@
+"""No tests for pytest: run each with ``python -m``."""

@@ -1,0 +1,88 @@
+"""What a swept key and answer_call cost beside a large backlog, and what its indexes cost other requests.
+
+It also runs on MySQL and MariaDB, if DATABASE_URL names one.
+"""
+
+import argparse
+import sys
+from dataclasses import replace
+from statistics import median
+
+from django.db import connection
+
+from tests.support.releases import RELEASES, ROOT
+
+from . import database, worker
+from .cases import COLD, WARM
+from .command import run
+from .measure import in_turns
+from .report import ratio, table
+from .workers import started, today_and
+
+SMALL = 1000
+UNINDEXED = "0.3.0"
+
+
+def compare(name, workers, rounds, turn):
+    """Return a row with the milliseconds of two workers, and the ratio of the second to the first."""
+    for each in workers:
+        turn(each)  # This warms up connections, plans and caches.
+    first, second = in_turns(workers, rounds, turn).values()
+    print(f"Measured {name}: {ratio(second, first)}", file=sys.stderr)
+    return name, f"{median(first) * 1000:.2f}", f"{median(second) * 1000:.2f}", ratio(second, first)
+
+
+def compare_backlogs(options):
+    from . import backlog_probes as probes
+
+    name = connection.settings_dict["NAME"]
+    with database.created(f"{name}_large"), started(ROOT, name) as small, started(ROOT, f"{name}_large") as large:
+
+        def measure(title, probe, rounds=options.rounds):
+            return compare(title, (small, large), rounds, lambda each: each.call(probe))
+
+        large.call(database.make_tables)
+        small.call(probes.fill, SMALL)
+        large.call(probes.fill, options.keys)
+        yield measure("the start of a sweep", probes.time_start, rounds=1)
+        yield measure("a swept key, the others are paused", probes.time_swept_key)
+        yield measure("`answer_call`, known key", probes.time_known_answer)
+        yield measure("`answer_call`, unknown key", probes.time_unknown_answer)
+        small.call(probes.make_all_due)
+        large.call(probes.make_all_due)
+        yield measure("a swept key, all are due", probes.time_swept_key)
+
+
+def compare_releases(options):
+    from . import backlog_probes as probes
+
+    rounds = options.rounds * 10  # The differences are small.
+    with today_and(RELEASES[UNINDEXED]) as (today, before):
+
+        def measure(title, path, case):
+            for each in (before, today):
+                each.call(worker.warm_up, path, case)
+            single = replace(case, requests=1)
+            return compare(title, (before, today), rounds, lambda each: each.call(worker.seconds, path, single).clock)
+
+        yield measure("ATOMIC, warm", "/atomic/", WARM)
+        yield compare("an operation", (before, today), rounds, lambda each: each.call(probes.time_payment))
+        yield measure("LEASED, warm", "/leased/", WARM)
+        yield measure("ATOMIC, cold", "/atomic/", COLD)
+
+
+def report(options):
+    if "requests" in options.rows:
+        yield from table(("without a backlog", f"{UNINDEXED}, ms", "today, ms", "ratio"), compare_releases(options))
+        yield ""
+    if "backlog" in options.rows:
+        head = ("beside unfinished keys", f"{SMALL:,}, ms", f"{options.keys:,}, ms", "ratio")
+        yield from table(head, compare_backlogs(options))
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.backlog", description=__doc__)
+    parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys in the large backlog")
+    parser.add_argument("--rounds", type=int, default=40, help="rounds in which each variant has one turn")
+    parser.add_argument("--rows", nargs="+", choices=("requests", "backlog"), default=("backlog",))
+    run(parser, report)

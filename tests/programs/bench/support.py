@@ -1,0 +1,104 @@
+"""How long the pages for "I was charged twice" take in a busy table.
+
+python -m tests.programs.bench.support                       # one and ten million records; some minutes, and 7 GB
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
+from statistics import median
+from typing import Any
+from uuid import uuid4
+
+from .command import run
+from .screens import LIST, example_database
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.programs.bench.support", description=(__doc__ or "").splitlines()[0]
+    )
+    parser.add_argument("--sealed", type=int, nargs="+", default=[1_000_000, 10_000_000], help="sealed records")
+    parser.add_argument("--rounds", type=int, default=5, help="requests to each page")
+    run(parser, _report, durable=False, settings="example_project.settings", within=example_database)
+
+
+def _report(options: argparse.Namespace) -> Iterator[str]:
+    from django.contrib.auth.models import User
+    from django.test import Client
+
+    client = Client(SERVER_NAME="127.0.0.1")
+    client.force_login(User.objects.create_superuser("root"))
+    customer = User.objects.create_user("customer")
+    client.get("/admin/")  # It loads what all pages need.
+    yield f"Each page {options.rounds} times, in the process that serves it:"
+    yield ""
+    yield "| records | page | median, ms | slowest, ms | ratio to the floor | finds |"
+    yield "|---:|---|---:|---:|---:|---|"
+    for rows in options.sealed:
+        yield from _measure(client, customer, rows, options.rounds)
+
+
+def _measure(client: Any, customer: Any, rows: int, rounds: int) -> Iterator[str]:
+    from django.db import connection
+
+    first, twin, latest = _fill(customer, rows)
+
+    def read_all() -> str:
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT count(*) FROM idempotency_key WHERE scope LIKE %s", [f"auth.user:{customer.pk} %"])
+            return f"{cursor.fetchone()[0]} of 3"
+
+    def open_key() -> str:
+        page = client.get(f"{LIST}{first.pk}/change/").content.decode()
+        return "the payment 5 s later" if str(twin.pk) in page else "nothing"
+
+    def search() -> str:
+        page = client.get(f"{LIST}find/", {"customer": customer.username}).content.decode()
+        return f"{sum(str(each.pk) in page for each in (first, twin, latest))} of 3"
+
+    floor = None
+    for name, act in (("the floor", read_all), ("a key's page", open_key), ("search by customer", search)):
+        times, results = zip(*(_time(act) for _ in range(rounds)), strict=True)
+        floor = floor or median(times)
+        found = ", ".join(sorted(set(results)))
+        yield f"| {rows:,} | {name} | {median(times):.0f} | {max(times):.0f} | {median(times) / floor:.2f} | {found} |"
+
+
+def _time(act: Callable[[], str]) -> tuple[float, str]:
+    began = time.perf_counter()
+    result = act()
+    return (time.perf_counter() - began) * 1000, result
+
+
+def _fill(customer: Any, rows: int) -> list[Any]:
+    """Return the customer's two payments of ten hours ago, and the one of a moment ago."""
+    from django.db import connection
+
+    from tests.support.busy_day import DAY, BusyDay
+
+    with connection.cursor() as cursor:
+        cursor.execute("TRUNCATE idempotency_key")
+        day = BusyDay(rows)
+        shares = (0.5, 0.5 + timedelta(seconds=5) / DAY, 1)
+        payments = [_pay(customer, day.fill_until(share)) for share in shares]
+        cursor.execute("VACUUM ANALYZE idempotency_key")
+        cursor.execute("CHECKPOINT")
+    return payments
+
+
+def _pay(customer: Any, when: datetime) -> Any:
+    from tests.support.records import PAY, claim
+
+    return claim(
+        scope=f"auth.user:{customer.pk} {PAY}", key=str(uuid4()), state="sealed", lease_expires_at=None,
+        claimed_at=when, sealed_at=when, expires_at=when + timedelta(days=1), response_status=201,
+        response_headers=[], response_body=b"x" * 300,
+    )  # fmt: skip
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,98 @@
+"""The versions of the package that are compared, and processes that run them."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TypeVar, cast
+
+from django.db import connection
+
+from tests.support.releases import ROOT, export
+
+from . import database
+from .peers import MSGSPEC
+from .worker import uses_msgspec
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Worker:
+    root: Path
+    database: str
+    pipe: Connection
+
+    def call(self, function: Callable[..., T], *arguments: object) -> T:
+        self.pipe.send((function, arguments))
+        try:
+            return cast("T", self.pipe.recv())
+        except EOFError:
+            raise SystemExit("A measured process has ended. Its error is above.") from None
+
+
+@contextmanager
+def started(root: Path, database_name: str, under: Sequence[str] = (), **variables: str) -> Iterator[Worker]:
+    ours, theirs = Pipe()
+    command = [
+        *under,
+        sys.executable,
+        "-c",
+        "from tests.programs.bench.worker import serve; serve()",
+        str(theirs.fileno()),
+    ]
+    # With random hashes, the same look-up takes other instructions in each process.
+    environment = {**os.environ, "BENCH_DATABASE": database_name, "PYTHONHASHSEED": "0", **variables}
+    with subprocess.Popen(command, cwd=root, env=environment, pass_fds=[theirs.fileno()]), ours:
+        theirs.close()
+        yield Worker(root, database_name, ours)
+
+
+@contextmanager
+def today_and(commit: str | None) -> Iterator[tuple[Worker, ...]]:
+    """A worker of this tree, and one of the commit if given, which runs today's benchmark on its own tables."""
+    name = connection.settings_dict["NAME"]
+    if commit is None:
+        with started(ROOT, name) as today:
+            yield (today,)
+        return
+    with TemporaryDirectory() as folder, database.created(f"{name}_other"):
+        root = export(commit, Path(folder))
+        shutil.copytree(Path(__file__).parent, root / "tests/programs/bench", dirs_exist_ok=True)
+        with started(ROOT, name) as today, started(root, f"{name}_other") as other:
+            other.call(database.make_tables)
+            yield today, other
+
+
+@contextmanager
+def with_msgspec(like: Worker) -> Iterator[Worker | None]:
+    """A new worker of the same version and database, and the only one that uses msgspec. None without the extra."""
+    if not MSGSPEC:
+        yield None
+        return
+    with started(like.root, like.database, BENCH_MSGSPEC="1") as worker:
+        if not worker.call(uses_msgspec):
+            raise SystemExit(f"The package does not use msgspec {MSGSPEC}. Install another version.")
+        yield worker
+
+
+@contextmanager
+def behind_pgbouncer(like: Worker) -> Iterator[Worker]:
+    """A new worker of the same version and database, which connects through PgBouncer in transaction mode."""
+    from tests.support.poolers import pgbouncer  # It needs pytest, which the other rows do not.
+
+    with (
+        TemporaryDirectory() as folder,
+        pgbouncer(Path(folder), size=2, entry={**connection.settings_dict, "NAME": like.database}) as port,
+        started(like.root, like.database, BENCH_POOLER_PORT=str(port)) as worker,
+    ):
+        yield worker

@@ -1,0 +1,316 @@
+"""Take each protection out of a copy of the project, one at a time, and see whether a test notices.
+
+    python -m tests.programs.protections                     # all of them
+    python -m tests.programs.protections fingerprint renewal # some of them
+    python -m tests.programs.protections --tier=wide renewal # search a later tier for a test that notices
+
+The quick tier must notice each protection, unless ``NOTICED_LATER`` names a test for it. The file that is expected to
+notice runs first, and the whole tier only if it does not. A run ends at its first failure.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import TIERS
+
+PROJECT = Path(__file__).resolve().parents[2]
+PACKAGE = "django_idempotency"
+NOT_COPIED = shutil.ignore_patterns(".git", ".venv*", ".tox", ".*_cache", "__pycache__", "*.egg-info")
+
+
+@dataclass(frozen=True)
+class Edit:
+    """Replaces a text that the file has exactly once."""
+
+    file: str
+    old: str
+    new: str
+
+    def edited(self, project: Path) -> str:
+        text = (project / PACKAGE / self.file).read_text(encoding="utf-8")
+        if (times := text.count(self.old)) != 1:
+            raise LookupError(f"{self.file} has {times} times, and not once: {self.old!r}\nBring the list up to date.")
+        return text.replace(self.old, self.new)
+
+
+CLAIM, SEAL, TAKE_OVER = (f"migrations/sql/{name}.sql" for name in ("claim_v2", "seal_v1", "take_over_v1"))
+PLAIN = "storage/new_connections.py"
+
+PROTECTIONS: dict[str, tuple[Edit, ...]] = {
+    "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "unsigned id of a webhook": (Edit("signatures.py", "if _has_two_ids(headers):\n            return False", "pass"),),
+    "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
+    "lease of a resumed key": (
+        Edit("storage/backlog.py", "unchanged).update(", "unchanged).update(lease_expires_at=Now(), "),
+    ),
+    "reserved tag": (
+        Edit(
+            "preconditions/versions.py",
+            "slot = self.reservation.take_for_action()",
+            "slot = Slot(self.alias, 0, UUID(int=0))",
+        ),
+    ),
+    "reserved row": (Edit("operations/hooks.py", "row.reserve(record_id, name)", "pass"),),
+    "version of a changed row": (Edit("preconditions/operations.py", "has_raised = self.raise_if_changed()", "pass"),),
+    "schema of an operation": (Edit("operations/run.py", "note_schemas() | ", ""),),
+    "tag of an action": (Edit("preconditions/mixin.py", "needs_check=has_header", "needs_check=False"),),
+    "check in a proxy": (
+        Edit("internals/python.py", "if type(layer) is FunctionType:", "if isinstance(layer, FunctionType):"),
+    ),
+    "one transaction": (
+        Edit("claims/atomic.py", "then=savepoint.statement", 'then=f"COMMIT AND CHAIN; {savepoint.statement}"'),
+    ),
+    "view needs a claim": (Edit("claims/claiming.py", "if answer.verdict is Verdict.WAITED:", "if False:"),),
+    "intact transaction": (Edit("claims/transactional.py", "self._require_intact(result)", "pass"),),
+    "COMMIT needs a seal": (Edit(SEAL, "IF p_commits AND sealing <> 'sealed' THEN", "IF false THEN"),),
+    "response needs a COMMIT": (Edit("claims/transactional.py", "        raise OutcomeUnknown from error", ""),),
+    "owner token in the look-up": (
+        Edit("claims/claim.py", "if record is not None and record.owner_token != self.row.owner_token:", "if False:"),
+    ),
+    "unique insert": (
+        Edit(
+            "migrations/sql/tables.sql",
+            "PARTITION OF idempotency_key (PRIMARY KEY (id))",
+            "PARTITION OF idempotency_key",
+        ),
+        Edit(CLAIM, ") ON CONFLICT (id) DO NOTHING;", ");"),
+        Edit(PLAIN, "ON CONFLICT (id) DO NOTHING ", ""),
+    ),
+    "owner token in the seal": (Edit(SEAL, " AND k.owner_token = p_token;", ";"),),
+    "second look of the claim": (Edit(CLAIM, "IF sealed_until > clock_timestamp() THEN", "IF false THEN"),),
+    "reach of the second look": (
+        Edit(
+            CLAIM,
+            "PERFORM FROM idempotency_key_sealed AS k WHERE",
+            "PERFORM FROM idempotency_key_sealed AS k WHERE k.expires_at <= latest AND",
+        ),
+    ),
+    "plain: second look": (Edit(PLAIN, "if inserted and not sealed:", "if inserted:"),),
+    "plain: reach of the look": (Edit(PLAIN, "_sealed WHERE id", "_sealed WHERE expires_at <= %(latest)s AND id"),),
+    "plain: withdrawn claim": (Edit(PLAIN, "AND EXISTS (SELECT FROM sealed)", "AND false"),),
+    "plain: isolation check": (Edit(PLAIN, " AND current_setting('transaction_isolation') = 'read committed'", ""),),
+    "plain: owner token": (Edit(PLAIN, "owner_token = %s RETURNING", "%s <> '' RETURNING"),),
+    "plain: COMMIT needs a seal": (Edit(PLAIN, "current_setting('not sealed: lost')", "1"),),
+    "plain: durable seal": (Edit(PLAIN, "'synchronous_commit', 'local'", "'synchronous_commit', 'off'"),),
+    "plain: limit of silence": (Edit(PLAIN, "if silence is not None:", "if False:"),),
+    "plain: standby": (Edit(PLAIN, "{PRIMARY}", "NULL"),),
+    "lock until the commit": (Edit("transactions/advisory_locks.py", "self._hold_until_commit()", "pass"),),
+    "unlock after a rollback": (
+        Edit("transactions/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),
+    ),
+    "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
+    "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
+    "principal in the scope": (
+        Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
+    ),
+    "users without an id": (Edit("scopes.py", "str(pk).strip() in _NOBODY", "pk is None"),),
+    "path": (Edit("http/requests.py", "_read_path(request, suffix, version)", '""'),),
+    "lease check": (
+        Edit("claims/claiming.py", "if record.lease_left is not None and record.lease_left > 0:", "if False:"),
+        Edit(TAKE_OVER, " AND k.lease_expires_at <= clock_timestamp()", ""),
+    ),
+    "review": (Edit("operations/claim.py", "if record.needs_review:", "if False:"),),
+    "announcement of a call": (Edit("operations/claim.py", "self.record(before.with_step(call))\n        if", "if"),),
+    "doubt of an earlier attempt": (Edit("operations/calls.py", "if call.has_earlier_doubt:", "if False:"),),
+    "recovery beside retries": (
+        Edit("operations/resolving.py", "found = _look_up(", "found = None if is_retry else _look_up("),
+        Edit("operations/claim.py", "wait = wait_for_sweeper(definition, record)", "wait = 0.0"),
+    ),
+    "canceled intent": (Edit("stripe/outcomes.py", 'if found["status"] == "canceled":', "if False:"),),
+    "derived key": (
+        Edit(
+            "operations/derivation.py",
+            "framed_digest(_PURPOSE, *parts.values())",
+            '__import__("secrets").token_bytes(32)',
+        ),
+    ),
+    "isolation check": (
+        Edit(CLAIM, "IF current_setting('transaction_isolation') <> 'read committed' THEN", "IF false THEN"),
+    ),
+    "end of an asynchronous view": (Edit("awaiting.py", "await asyncio.wait([task])", "await task"),),
+    "renewal": (Edit("claims/renewal.py", "    _renewer().add(renewal)\n", ""),),
+    "wait for the standby": (Edit("storage/standbys.py", "    if doubt:", "    if False:"),),
+    "leaving a former primary": (Edit("transactions/connecting.py", 'if "on" in map(', 'if "never" in map('),),
+    "expiry test of pruning": (
+        Edit("retention/rules.py", "if age >= MARGIN:", "if True:"),
+        Edit("retention/pruning.py", "if removal.holds_unexpired(connection, partition.name):", "if False:"),
+    ),
+    "lease in a sweeper's take": (
+        Edit(
+            "storage/postgres.py",
+            "make_interval(secs => %s) <= clock_timestamp()",
+            "make_interval(secs => %s) IS NOT NULL",
+        ),
+    ),
+    "pause in a sweeper's take": (
+        Edit("storage/postgres.py", "AND (sweep_after IS NULL OR sweep_after <= clock_timestamp())", ""),
+    ),
+    "portable: lease in a take": (
+        Edit("storage/portable.py", "lease_expires_at__lte=now - timedelta(seconds=stale_after),", ""),
+    ),
+    "portable: pause in a take": (Edit("storage/portable.py", "Q(sweep_after=None) | Q(sweep_after__lte=now),", ""),),
+    "fairness of the sweeper": (
+        Edit("recovery/choosing.py", "lambda system: system.seconds_ahead + system.seconds_used", "lambda system: 0"),
+    ),
+    "probe of msgspec": (Edit("core/fast_json.py", "repr(_rewrite_with_msgspec(_PROBE)) == repr(expected)", "True"),),
+    "body of the view": (Edit("drf/parsing.py", "if raw == compared:", "if True:"),),
+    "guard of migrate": (Edit("management/migration_guard.py", "if losses:", "if False:"),),
+    "unknown status in an export": (Edit("management/exports/charges.py", "in self._failed", '!= "paid"'),),
+}
+
+EXPECTED_IN = {
+    "unknown status in an export": "tests/unit/test_export_charges.py",
+    "probe of msgspec": "tests/packages/extras/test_msgspec.py",
+    "guard of migrate": "tests/integration/management/test_migration_guard.py",
+    **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
+    "signature": "tests/integration/docs/test_webhooks.py",
+    "owner of a resumed key": "tests/integration/management/test_resume.py",
+    "lease of a resumed key": "tests/integration/management/test_resume.py",
+    **{name: "tests/integration/storage/test_conditional_take.py" for name in PROTECTIONS if name.endswith(" take")},
+    "reserved tag": "tests/integration/drf/test_precondition_actions.py",
+    "reserved row": "tests/integration/drf/test_precondition_payments.py",
+    "version of a changed row": "tests/integration/drf/test_precondition_payments.py",
+    "tag of an action": "tests/integration/drf/test_precondition_actions.py",
+    "check in a proxy": "tests/packages/internals/test_python.py",
+    "body of the view": "tests/integration/drf/test_parsing.py",
+    "one transaction": "tests/acceptance/crash/test_promise.py",
+    "view needs a claim": "tests/acceptance/concurrency/test_duplicates.py",
+    "intact transaction": "tests/acceptance/scenarios/test_commits.py",
+    "COMMIT needs a seal": "tests/integration/storage/test_new_connections.py",
+    "response needs a COMMIT": "tests/acceptance/scenarios/test_commits.py",
+    "owner token in the look-up": "tests/acceptance/scenarios/test_commits.py",
+    "unique insert": "tests/acceptance/concurrency/test_duplicates.py",
+    "owner token in the seal": "tests/integration/storage/test_store.py",
+    "second look of the claim": "tests/acceptance/concurrency/test_partitions.py",
+    "reach of the second look": "tests/acceptance/concurrency/test_partitions.py",
+    "lock until the commit": "tests/acceptance/scenarios/test_advisory_locks.py",
+    "unlock after a rollback": "tests/acceptance/scenarios/test_advisory_locks.py",
+    "savepoint": "tests/acceptance/scenarios/test_table.py",
+    "fingerprint": "tests/acceptance/scenarios/test_table.py",
+    "principal in the scope": "tests/unit/test_scope.py",
+    "users without an id": "tests/unit/test_scopes.py",
+    "path": "tests/acceptance/scenarios/test_callers.py",
+    "lease check": "tests/integration/storage/test_store.py",
+    "review": "tests/integration/operations/test_changed_code.py",
+    "announcement of a call": "tests/integration/operations/test_steps.py",
+    "doubt of an earlier attempt": "tests/integration/recovery/test_open_calls.py",
+    "recovery beside retries": "tests/integration/recovery/test_properties.py",
+    "derived key": "tests/unit/test_derivation.py",
+    "isolation check": "tests/acceptance/concurrency/test_isolation.py",
+    "end of an asynchronous view": "tests/acceptance/concurrency/test_async_views.py",
+    "renewal": "tests/acceptance/crash/test_promise.py",
+    "expiry test of pruning": "tests/unit/test_pruning.py",
+}
+"""The file that is tried first. A wrong or missing entry only costs time."""
+
+
+@dataclass(frozen=True)
+class LaterTest:
+    tier: str
+    file: str
+    name: str
+
+
+NOTICED_LATER = {
+    "fairness of the sweeper": LaterTest(
+        "wide", "tests/integration/recovery/test_backlogs.py", "test_a_healthy_system_waits_for_one_time_out_of_another"
+    ),
+    "unsigned id of a webhook": LaterTest(
+        "full", "tests/packages/extras/test_refused_signatures.py", "test_a_second_id_that_is_not_signed_is_refused"
+    ),
+    "schema of an operation": LaterTest(
+        "full", "tests/packages/extras/test_tenants.py", "test_work_ends_the_same_whoever_finishes_it"
+    ),
+    "canceled intent": LaterTest(
+        "full", "tests/packages/extras/test_stripe_flows.py", "test_an_unpaid_intent_that_a_500_has_left_pays_no_seller"
+    ),
+    "wait for the standby": LaterTest(
+        "thorough", "tests/acceptance/clusters/test_failover.py", "test_nobody_hears_of_a_commit_that_a_failover_loses"
+    ),
+    "leaving a former primary": LaterTest(
+        "thorough",
+        "tests/acceptance/clusters/test_failover.py",
+        "test_connections_leave_a_primary_that_has_become_read_only",
+    ),
+}
+"""The one test that must notice. Only for what needs an extra or a cluster, or what prevents no more than a delay."""
+
+
+@contextmanager
+def copy_without(*protections: str) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory() as folder:
+        copy = Path(folder) / "project"
+        shutil.copytree(PROJECT, copy, ignore=NOT_COPIED)
+        for protection in protections:
+            for edit in PROTECTIONS[protection]:
+                (copy / PACKAGE / edit.file).write_text(edit.edited(copy), encoding="utf-8")
+        yield copy
+
+
+def first_failure_without(protection: str, tier: str) -> str | None:
+    """The test that notices, or None."""
+    if protection in NOTICED_LATER:
+        return later_failure_without(protection)
+    with copy_without(protection) as copy:
+        expected = EXPECTED_IN.get(protection)
+        return (expected and first_failure(copy, tier, expected)) or first_failure(copy, tier)
+
+
+def later_failure_without(protection: str) -> str | None:
+    test = NOTICED_LATER[protection]
+    selection = (test.file, "-k", test.name)
+    # On a machine that lacks what the test needs, its failure would say nothing about the protection.
+    if first_failure(PROJECT, test.tier, *selection):
+        sys.exit(f"{test.name} fails with the protection too. CONTRIBUTING.md says what the tier {test.tier} needs.")
+    with copy_without(protection) as copy:
+        return first_failure(copy, test.tier, *selection)
+
+
+def first_failure(copy: Path, tier: str, *selection: str) -> str | None:
+    # The test of the list fails for each edit, and says nothing about the protection.
+    options = ["-x", "-q", "--tb=no", f"--tier={tier}", "--ignore=tests/unit/test_protections.py"]
+    command, environment = (
+        [sys.executable, "-m", "pytest", *options, *selection],
+        os.environ | {"PYTHONPATH": str(copy)},
+    )
+    run = subprocess.run(command, cwd=copy, env=environment, check=False, capture_output=True, text=True)
+    failed = re.search(r"^FAILED (.+?)(?: - .*)?$", run.stdout, re.MULTILINE)
+    if run.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) and not failed:
+        sys.exit(f"The tests did not run:\n{run.stdout[-5000:]}{run.stderr[-5000:]}")
+    return failed[1] if failed else None
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("protections", nargs="*", metavar="protection", help=", ".join(PROTECTIONS))
+    parser.add_argument("--tier", choices=TIERS, default="quick")
+    options = parser.parse_args()
+    if unknown := set(options.protections) - set(PROTECTIONS):
+        parser.error(f"unknown: {', '.join(sorted(unknown))}")
+    with copy_without(*PROTECTIONS):
+        pass  # The list is up to date: better known now than after some minutes.
+    missed = 0
+    for protection in options.protections or PROTECTIONS:
+        began = time.monotonic()
+        noticed_by = first_failure_without(protection, options.tier)
+        missed += noticed_by is None
+        print(f"{protection:26} {time.monotonic() - began:4.0f} s  {noticed_by or 'NOT NOTICED'}", flush=True)
+    return int(missed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,1 @@
+"""What earlier releases have named and stored."""

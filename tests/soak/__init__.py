@@ -1,1 +1,0 @@
-"""A shop on a whole cluster, under load, faults and a deployment: ``python -m tests.soak --help``."""
