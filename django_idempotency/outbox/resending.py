@@ -12,8 +12,9 @@ from typing import NamedTuple
 from ..models import StagedTask
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
-from .queues import Message
-from .sending import BATCH_SECONDS, read_message
+from .queues.base import Message
+from .sending import BATCH_SECONDS
+from .stored_messages import read_message
 from .threads import send_within
 
 logger = logging.getLogger("django_idempotency")
@@ -71,7 +72,7 @@ def count_overdue(alias: str, *, by: float) -> int:
 
 def _find_first_pause(row: StagedTask | None) -> float | None:
     with suppress(Exception):  # This process may lack the task, or the key to decrypt it.
-        message = row and read_message(row)[1]
+        message = row and read_message(row)
         if isinstance(message, Message) and message.resending:
             return message.resending.first_pause
     return None
@@ -91,7 +92,7 @@ def _take_copies(alias: str, name: str, *, limit: int) -> list[_Copy]:
 
 def _prepare_copy(alias: str, row: StagedTask, waited: float) -> _Copy | None:
     try:
-        _, message = read_message(row)
+        message = read_message(row)
     except Exception as error:  # noqa: BLE001 - recorded with the task
         if waited > _UNREADABLE_FOR:
             _give_up(alias, row, error_class(error))

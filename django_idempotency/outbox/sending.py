@@ -6,7 +6,7 @@ import logging
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from uuid import UUID
 
@@ -16,13 +16,13 @@ from ..core.errors import OutcomeUnknown
 from ..core.processes import per_process
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
-from ..storage.encryption import decrypt, encrypt
 from ..storage.standbys import require_replicated
-from ..storage.tenants import call_in_schemas
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
-from .queues import BrokerUnreachable, Message, UnbuiltMessage, unpack
+from .errors import BrokerUnreachable
+from .queues.base import Message, UnbuiltMessage
+from .stored_messages import build_and_save_message, read_message
 from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")
@@ -55,7 +55,11 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
     try:
         if patience.is_replicated is None:
             patience.is_replicated = _is_replicated(alias)
-        if not patience.is_replicated or (message := _read_own(alias, row)) is None:
+        if not patience.is_replicated:
+            return
+        stored = read_message(row)
+        message = _take_and_build(alias, row, stored) if isinstance(stored, UnbuiltMessage) else stored
+        if message is None:
             return
         began = time.monotonic()
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
@@ -77,6 +81,20 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
         logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
     if propagated is not None:
         raise propagated
+
+
+def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message | None:
+    """Return the message of a call that this thread has staged, or None if it is left to a sweeper."""
+    # If a sweeper built it too, a base class could drop that call as a duplicate, and the sweeper would delete the row.
+    if not staged_tasks.take_due(alias, own=[row.pk]):
+        return None
+    try:
+        message = build_and_save_message(alias, row, unbuilt)
+    except Exception as error:  # noqa: BLE001 - recorded with the task
+        _record(alias, {row: error}, {})
+        return None
+    staged_tasks.leave_to_sender(alias, row)
+    return message
 
 
 def send_due(alias: str, *, should_stop: Callable[[], bool] = lambda: False) -> Counter[str]:
@@ -129,7 +147,9 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
     by_broker: dict[object, dict[StagedTask, Message]] = defaultdict(dict)
     for row in rows:
         try:
-            message = _read_taken(alias, row)
+            message = read_message(row)
+            if isinstance(message, UnbuiltMessage):
+                message = build_and_save_message(alias, row, message)
         except Exception as error:  # noqa: BLE001 - a deployment may bring the task, or the key to decrypt it
             attempts[row] = error
         else:
@@ -142,43 +162,6 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
             attempts.update(zip(messages, send_within(BATCH_SECONDS, [*messages.values()]), strict=False))
     _record(alias, attempts, read)
     return attempts
-
-
-def _read_own(alias: str, row: StagedTask) -> Message | None:
-    """Return the message of a task that this thread has staged, or None if it is left to a sweeper."""
-    _, message = read_message(row)
-    if isinstance(message, Message):
-        return message
-    # If a sweeper built it too, a base class could drop that call as a duplicate, and the sweeper would delete the row.
-    if not staged_tasks.take_due(alias, own=[row.pk]):
-        return None
-    try:
-        message = _read_taken(alias, row)
-    except Exception as error:  # noqa: BLE001 - recorded with the task
-        _record(alias, {row: error}, {})
-        return None
-    staged_tasks.leave_to_sender(alias, row)
-    return message
-
-
-def _read_taken(alias: str, row: StagedTask) -> Message:
-    """Return the message of a task. It is built only once, since a base class may drop a second call as a duplicate."""
-    schemas, message = read_message(row)
-    if isinstance(message, Message):
-        return message
-    row.kind, built = call_in_schemas(schemas, message.build)
-    row.message = encrypt(schemas + b"\n" + built, bound_to=str(row.pk))
-    staged_tasks.save_message(alias, row)
-    return _read_taken(alias, row)
-
-
-def read_message(row: StagedTask) -> tuple[bytes, Message | UnbuiltMessage]:
-    staged_id = str(row.pk)
-    schemas, _, call = decrypt(bytes(row.message), bound_to=staged_id).partition(b"\n")
-    message = unpack(row.kind, row.name, call, staged_id)
-    if isinstance(message, Message):
-        message = replace(message, send=partial(call_in_schemas, schemas, message.send))
-    return schemas, message
 
 
 def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message]) -> None:

@@ -15,11 +15,11 @@ from ..conf import current
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
-from ..storage.encryption import encrypt
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
 from .queues import pack
 from .sending import Patience, send_committed
+from .stored_messages import encode_message
 
 
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
@@ -33,11 +33,11 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     alias, staged_id = _choose_database(), uuid4()
     before = is_staging.set(True)
     try:
-        kind, name, call = pack(task, args, kwargs, str(staged_id))
+        kind, name, packed = pack(task, args, kwargs, str(staged_id))
     finally:
         is_staging.reset(before)
-    message = pack_schemas() + b"\n" + call
-    row = StagedTask(id=staged_id, kind=kind, name=name, message=encrypt(message, bound_to=str(staged_id)))
+    message = encode_message(pack_schemas(), packed, staged_id)
+    row = StagedTask(id=staged_id, kind=kind, name=name, message=message)
     staged_tasks.add(alias, row)
     hooks = (hook for _, hook, _ in db.hooks_of(connections[alias]) if isinstance(hook, _Hook))
     patience = next((hook.patience for hook in hooks), None) or Patience()

@@ -10,7 +10,8 @@ from threading import Event, Thread
 from django.db import connections
 
 from ..core.processes import per_process
-from .queues import BrokerUnreachable, Message, Producers
+from .errors import BrokerUnreachable
+from .queues.base import Message, Producers
 
 _LINGER_SECONDS = 0.5
 """A backend may keep its queue in a database. Its connection stays open for this long, for the next task."""
@@ -20,7 +21,10 @@ _LINGER_SECONDS = 0.5
 class _Batch:
     messages: Sequence[Message]
     errors: list[Exception | None] = field(default_factory=list)
-    over: Event = field(default_factory=Event)
+    done: Event = field(default_factory=Event)
+    """Set by the sending thread, when it will add no more to ``errors``."""
+    given_up: Event = field(default_factory=Event)
+    """Set by the caller, when its time is over. The sending thread then stops after the current message."""
 
 
 _idle = per_process(LifoQueue[SimpleQueue[_Batch]])
@@ -40,8 +44,8 @@ def send_within(seconds: float, messages: Sequence[Message]) -> list[Exception |
         Thread(target=_serve, args=(inbox,), name="idempotency-outbox", daemon=True).start()
     batch = _Batch(messages)
     inbox.put(batch)
-    batch.over.wait(seconds)
-    batch.over.set()
+    if not batch.done.wait(seconds):
+        batch.given_up.set()
     return batch.errors.copy() or [BrokerUnreachable()]
 
 
@@ -62,10 +66,11 @@ def _serve(inbox: SimpleQueue[_Batch]) -> None:
             connections.close_all()
             batch = inbox.get()
         for message in batch.messages:
-            batch.errors.append(try_to_send(message, producers))
-            if batch.over.is_set() or isinstance(batch.errors[-1], BrokerUnreachable):
+            error = try_to_send(message, producers)
+            batch.errors.append(error)
+            if batch.given_up.is_set() or isinstance(error, BrokerUnreachable):
                 break
         if any(batch.errors):
             connections.close_all()  # One of them may be broken.
         _idle().put(inbox)
-        batch.over.set()
+        batch.done.set()

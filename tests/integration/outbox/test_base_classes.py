@@ -13,7 +13,8 @@ from django.db import connection, transaction
 
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import queues, sending, stage, staged_tasks, staging
+from django_idempotency.outbox import celery_brokers, queues, sending, stage, staged_tasks, staging
+from django_idempotency.outbox.queues import celery as celery_queue
 from django_idempotency.tasks import IdempotentTask
 from tests.support.card_payments import let_time_pass
 
@@ -132,7 +133,7 @@ def test_a_base_class_may_drop_a_duplicate():
 
 @pytest.mark.parametrize(("send", "header"), [(stage, "ann"), (stage_without_hook, None)])
 def test_a_task_is_not_dropped_by_its_own_lock_after_an_outage(send, header):
-    with patch.object(queues, "_publish", side_effect=queues.BrokerUnreachable):
+    with patch.object(celery_brokers, "publish", side_effect=queues.BrokerUnreachable):
         send(locking, 1)
         assert sweep() == {"tasks_kept": 1}
     sweep()
@@ -162,9 +163,9 @@ def test_a_call_that_a_base_class_puts_off_reaches_the_broker():
 
 def test_an_override_in_a_sweeper_gets_the_rest_of_the_countdown_and_the_expiry(monkeypatch):
     began = int(time.time())
-    monkeypatch.setattr(queues, "time", SimpleNamespace(time=lambda: began))
+    monkeypatch.setattr(celery_queue, "time", SimpleNamespace(time=lambda: began))
     stage_without_hook(putting_off.s(1).set(countdown=60, expires=120))
-    queues.time.time = lambda: began + 50
+    celery_queue.time.time = lambda: began + 50
     sweep()
     options = put_off.pop().keywords
     assert (options["countdown"], options["expires"]) == (10, 70)

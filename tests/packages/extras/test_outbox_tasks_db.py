@@ -10,7 +10,8 @@ from django.db.backends.signals import connection_created
 from django.utils import timezone
 
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import queues, sending, stage
+from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox.queues import django_tasks
 from tests.support.card_payments import let_time_pass
 
 tasks = pytest.importorskip("django.tasks", reason="django.tasks is new in 6.0")
@@ -67,7 +68,7 @@ def test_20_staged_tasks_equal_an_enqueued_one_and_open_no_connection(queued, op
 
 
 def test_an_unknown_backend_with_a_database_reuses_the_connection_of_its_thread(queued, opened, monkeypatch):
-    monkeypatch.setattr(queues, "_LOCAL_BACKENDS", ())
+    monkeypatch.setattr(django_tasks, "_LOCAL_BACKENDS", ())
     for order in range(20):
         stage(receipt, order)
     assert queued.count() == 20

@@ -1,0 +1,46 @@
+"""Turn a call of a task into bytes, and those into a message for its queue.
+
+Each queue has a module here. Another one also needs a kind in ``base.py``, and a branch in both functions below.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..errors import BrokerUnreachable
+from . import django_tasks
+from .base import CELERY_CALL, CELERY_MESSAGE, DJANGO, Message, UnbuiltMessage
+
+__all__ = ["BrokerUnreachable", "pack", "unpack"]  # Pickles of earlier releases look for the error here.
+
+
+def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
+    """Return the kind of a task, its name, and what else :func:`unpack` needs.
+
+    :raises TypeError: it could not be sent.
+    """
+    try:
+        if hasattr(task, "apply_async"):
+            from . import celery  # It is optional.
+
+            return celery.pack(task, args, kwargs, staged_id)
+        if hasattr(task, "enqueue"):
+            return django_tasks.pack(task, args, kwargs, staged_id)
+    except (ImportError, RecursionError, TypeError, ValueError) as error:
+        raise TypeError(
+            f"The task {task.name} cannot be staged: {error}. Define it at the top of a module, and pass what its "
+            "function takes as plain values, such as the id of a row."
+        ) from error
+    raise TypeError(f"stage() takes a task of Celery or django.tasks, not a {type(task).__name__}.")
+
+
+def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
+    if kind in (CELERY_MESSAGE, CELERY_CALL):
+        from . import celery
+
+        if kind == CELERY_MESSAGE:
+            return celery.unpack_message(name, packed, staged_id)
+        return celery.unpack_call(name, packed, staged_id)
+    if kind == DJANGO:
+        return django_tasks.unpack(name, packed)
+    raise NotImplementedError(f"A later version has staged this task as {kind!r}.")

@@ -1,0 +1,57 @@
+"""What the module of each queue gives to the senders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from inspect import Signature
+from typing import Any
+
+# The values of ``StagedTask.kind``. Each is a format of the stored message.
+DJANGO = "django"
+CELERY_CALL = "celery"
+"""The arguments of a task that is eager, overrides ``apply_async()``, or was staged by version 0.2."""
+CELERY_MESSAGE = "celery-message"
+"""Version 0.2 takes any unknown kind for ``django.tasks``. It keeps these rows, because they have no "run_after"."""
+
+Producers = dict[Any, Any]
+"""The connected producer of each Celery app, for one thread."""
+
+
+@dataclass(frozen=True)
+class Resending:
+    """How the message of a task with ``resend_after`` is sent again. Times are in seconds."""
+
+    first_pause: float
+    longest_wait: float
+    """After this time, a run that nobody has reported may soon lose its record, and a copy would run again."""
+    countdown: float
+    send_copy: Callable[[str, Producers], object]
+    require_short_queue: Callable[[Producers], object]
+
+
+@dataclass(frozen=True)
+class Message:
+    send: Callable[[Producers], object]
+    """Returns when the queue has confirmed it."""
+    broker: object
+    """Identifies where it goes. ``None`` if the calling thread sends it, as it does an eager task."""
+    propagates: bool = False
+    """Whether the code that has committed gets the error of the task."""
+    resending: Resending | None = None
+
+
+@dataclass(frozen=True)
+class UnbuiltMessage:
+    build: Callable[[], tuple[str, bytes]]
+    """Calls ``apply_async()``, and returns the kind and the bytes to store in the place of the call."""
+
+
+def complete_kwargs(
+    takes: Signature, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str, *, check: bool = True
+) -> dict[str, Any]:
+    """Return the keyword arguments with the id, if the function wants it. Refuse what it does not take."""
+    added = {"staged_id": staged_id} if "staged_id" in takes.parameters else {}
+    if check:
+        takes.bind(*args, **kwargs, **added)
+    return kwargs | added

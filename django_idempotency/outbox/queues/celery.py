@@ -1,0 +1,136 @@
+"""Staged tasks of Celery. If it can, a row stores the finished message. Otherwise it stores the call."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from datetime import timedelta
+from functools import partial
+from importlib import import_module
+from inspect import getattr_static
+from typing import Any
+
+from celery import current_app
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import autodiscover_modules
+from kombu import serialization
+from kombu.exceptions import EncodeError, SerializerNotInstalled
+from kombu.utils import json
+
+from ...core.arguments import signature_of
+from ...notices import warn_once
+from .. import celery_brokers
+from ..celery_messages import capture, find_countdown, mark_as_kept, may_capture_before_commit
+from .base import CELERY_CALL, CELERY_MESSAGE, Message, Resending, UnbuiltMessage, complete_kwargs
+
+_NOT_RESENT = (
+    "The task %s is sent without its resend_after, because a copy could run it twice. Give it base=IdempotentTask "
+    'and @once(key="{staged_id}"), or remove resend_after.'
+)
+
+
+def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
+    options = {}
+    if isinstance(task, dict):  # a signature
+        if task["subtask_type"] or "task_id" in task["options"]:
+            raise TypeError("a chain, a group or a task_id would not have the id of the staged task")
+        merged = task.clone(args, kwargs)  # type: ignore[attr-defined]
+        task, args, kwargs, options = merged.type, merged.args, merged.kwargs, merged.options
+    path = task.run.__module__, task.__name__
+    if _find_task(task.name, *path).app is not task.app:
+        raise TypeError("a sweeper would find it in another Celery app")
+    # That of the class: autoretry_for puts a wrapper on the instance, whose signature may still have "self".
+    run = getattr_static(task.__class__, "run").__get__(task, task.__class__)
+    kwargs = complete_kwargs(signature_of(run), args, kwargs, staged_id, check=task.typing)
+    try:
+        is_early = not task.app.conf.task_always_eager and may_capture_before_commit(task)
+        if is_early and (publications := capture(task, args, kwargs, options | {"task_id": staged_id})):
+            kind, content = CELERY_MESSAGE, {"publications": publications}
+        elif is_early and hasattr(task, "build_before_commit"):
+            raise ImproperlyConfigured(
+                f"The task {task.name} has build_before_commit, but its apply_async() has published nothing to the "
+                "producer that it was given. Remove that attribute, or pass each call on at once with all its options."
+            )
+        else:
+            kind, content = CELERY_CALL, _describe_call(task, args, kwargs, options)
+    except (EncodeError, SerializerNotInstalled) as error:
+        raise TypeError(str(error)) from error
+    return kind, task.name, json.dumps({"path": path} | content).encode()  # type: ignore[no-untyped-call]
+
+
+def _describe_call(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    serializer = options.get("serializer", task.serializer)
+    body = serialization.dumps((args, kwargs), serializer)  # type: ignore[no-untyped-call]
+    arguments = {"args": args, "kwargs": kwargs} if serializer == "json" else {"body": body}
+    return {"options": options, "staged_at": time.time()} | arguments
+
+
+def unpack_message(name: str, packed: bytes, staged_id: str) -> Message:
+    content = json.loads(packed)  # type: ignore[no-untyped-call]
+    if not content["publications"]:  # Its base class has dropped it as a duplicate, or sends it in another way.
+        return Message(lambda _: None, None)
+    task = _find_task(name, *content["path"])
+    _warn_unless_resent(task)
+    app = task.app
+    if app.conf.task_always_eager:  # Its broker may be "memory://", where the task would be lost.
+        raise ImproperlyConfigured("The task was staged for a broker, but this process has task_always_eager.")
+    publications = content["publications"]
+    resending = None
+    if getattr(task, "resend_after", None) and hasattr(task, "find_resend_limits"):
+        first_pause, longest_wait = task.find_resend_limits()
+        # Not stored with the message: a sender whose task has no resend_after deletes the row at once.
+        publications[0] = mark_as_kept(publications[0], staged_id)
+        resending = Resending(
+            first_pause,
+            longest_wait,
+            countdown=find_countdown(publications[0]["headers"].get("eta")),
+            send_copy=partial(celery_brokers.publish_copy, app, publications[0]),
+            require_short_queue=partial(celery_brokers.require_short_queue, app, publications[0]),
+        )
+    return Message(partial(celery_brokers.publish, app, publications), app, resending=resending)
+
+
+def unpack_call(name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
+    call = json.loads(packed)  # type: ignore[no-untyped-call]
+    task = _find_task(name, *call["path"])
+    _warn_unless_resent(task)
+    args, kwargs = _decode_arguments(task, *call["body"]) if "body" in call else (call["args"], call["kwargs"])
+    app, options = task.app, call["options"] | {"task_id": staged_id}
+    if app.conf.task_always_eager:
+        options["throw"] = True  # A task that fails is kept, whether its error propagates or not.
+        return Message(lambda _: task.apply_async(args, kwargs, **options), None, app.conf.task_eager_propagates)
+
+    def build() -> tuple[str, bytes]:
+        age = int(time.time() - call.get("staged_at", time.time()))
+        for option in ("countdown", "expires"):
+            if age > 0 and isinstance(seconds := options.get(option, getattr(task, option, None)), int | float):
+                options[option] = seconds - age
+        content = {"path": call["path"], "publications": capture(task, tuple(args), kwargs, options)}
+        return CELERY_MESSAGE, json.dumps(content).encode()  # type: ignore[no-untyped-call]
+
+    return UnbuiltMessage(build)
+
+
+def _decode_arguments(task: Any, content_type: str, encoding: str, body: bytes | str) -> Any:
+    # A row must not bring pickle into a project that does not use it.
+    serializers = [task.serializer, *task.app.conf.accept_content]
+    accepted = serialization.prepare_accept_content(serializers)  # type: ignore[no-untyped-call]
+    return serialization.loads(body, content_type, encoding, accept=accepted)  # type: ignore[no-untyped-call]
+
+
+def _find_task(name: str, module: str, attribute: str) -> Any:
+    with suppress(ImportError, AttributeError):  # It may have moved, and kept its name.
+        task = getattr(import_module(module), attribute)
+        if hasattr(task, "apply_async") and task.name == name:
+            return task
+    if name not in current_app.tasks:
+        autodiscover_modules("tasks")  # Celery does so only in a worker.
+    if name not in current_app.tasks:
+        raise ImportError(f"no task {name} is registered")
+    return current_app.tasks[name]
+
+
+def _warn_unless_resent(task: Any) -> None:
+    """An error in ``stage()`` would roll back an effect, such as an order that is paid."""
+    if isinstance(getattr(task, "resend_after", None), timedelta) and not hasattr(task, "find_resend_limits"):
+        warn_once(task.name, _NOT_RESENT, task.name)

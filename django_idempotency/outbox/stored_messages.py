@@ -1,0 +1,44 @@
+"""The column ``StagedTask.message``: a line with the tenant's schemas, and then what the queue has packed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import cast
+from uuid import UUID
+
+from ..models import StagedTask
+from ..storage.encryption import decrypt, encrypt
+from ..storage.tenants import call_in_schemas
+from . import staged_tasks
+from .queues import unpack
+from .queues.base import Message, UnbuiltMessage
+
+
+def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
+    return encrypt(schemas + b"\n" + packed, bound_to=str(staged_id))
+
+
+def _decode_message(row: StagedTask) -> tuple[bytes, bytes]:
+    schemas, _, packed = decrypt(bytes(row.message), bound_to=str(row.pk)).partition(b"\n")
+    return schemas, packed
+
+
+def read_message(row: StagedTask) -> Message | UnbuiltMessage:
+    schemas, packed = _decode_message(row)
+    message = unpack(row.kind, row.name, packed, str(row.pk))
+    if isinstance(message, UnbuiltMessage):
+        return message
+    return replace(message, send=partial(call_in_schemas, schemas, message.send))
+
+
+def build_and_save_message(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message:
+    """Replace a stored call with its message. The caller must have taken the row with ``take_due()``.
+
+    A message is built only once, since a base class of the task may drop a second call as a duplicate.
+    """
+    schemas, _ = _decode_message(row)
+    row.kind, packed = call_in_schemas(schemas, unbuilt.build)
+    row.message = encode_message(schemas, packed, row.pk)
+    staged_tasks.save_message(alias, row)
+    return cast("Message", read_message(row))
