@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..core.states import ClaimAnswer, Record, Verdict
-from ..internals.django.db_savepoints import NestedSavepoint
+from ..internals.django.db_savepoints import NestedSavepoint, SentSavepoint
 from ..storage.round_trips import savepoint_on
 from ..transactions.errors import transient_cause
 from .claim import SilenceLimit, is_rolled_back
@@ -18,10 +18,13 @@ class AtomicClaim(TransactionalClaim):
         self.block = self.transactions.open_block(self.connection)
         if self.block.outermost:
             self.silence_limit = self._choose_silence_limit()
-        before_claim = self.transactions.prepare_claim(self.block)
+        has_unsent_savepoint = self.transactions.prepare_claim(self.block) is not None
         savepoint = savepoint_on(self.connection)  # It can undo the writes of the view, and keep the claim.
         answer = self.store.claim(
-            self.row, watch_transaction=self.block.outermost, first=before_claim, then=savepoint.statement
+            self.row,
+            watch_transaction=self.block.outermost,
+            savepoint_before=self.block.pre_claim_savepoint if has_unsent_savepoint else None,
+            savepoint_after=savepoint if isinstance(savepoint, SentSavepoint) else None,
         )
         if answer.verdict is Verdict.CLAIMED:
             self.block.savepoint = savepoint

@@ -213,32 +213,49 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
     """Return the recorded response, or None if this request owns the key now and its handler may run."""
     answer = _claim_when_free(attempt, request, wait)
     primaries[attempt.connection] = answer.primary
-    if answer.verdict is Verdict.WAITED:
-        raise InProgress
-    if answer.verdict is Verdict.WRONG_ISOLATION:
-        raise StoreUnavailable("a claim needs READ COMMITTED; use IdempotencyMode.LEASED under another isolation level")
-    record = answer.record  # None if the verdict is CLAIMED
-    if record is not None:
-        if replay := _read_replay(record, attempt, request):
-            attempt.transactions.isolate_hooks()
-            attempt.transactions.commit()
-            return replay
-        _require_may_take_over(record, attempt.policy)
-        attempt.require_resumable(record)
+    if answer.verdict is Verdict.CLAIMED:
+        _accept_claim(attempt, request)
+        return None
+    if answer.verdict is not Verdict.FOUND or answer.record is None:
+        raise _choose_refusal(answer.verdict)
+    if replay := _read_replay(answer.record, attempt, request):
+        attempt.transactions.isolate_hooks()
+        attempt.transactions.commit()
+        return replay
+    _take_over(answer.record, attempt, request)
+    return None
+
+
+def _choose_refusal(verdict: Verdict) -> IdempotencyError:
+    if verdict is Verdict.WAITED:
+        return InProgress()
+    if verdict is Verdict.WRONG_ISOLATION:
+        advice = "use IdempotencyMode.LEASED under another isolation level"
+        return StoreUnavailable(f"a claim needs READ COMMITTED; {advice}")
+    return StoreUnavailable(f"the store has neither claimed the key nor returned its record ({verdict!r})")
+
+
+def _accept_claim(attempt: Claim, request: KeyedRequest) -> None:
+    arrival = _decide_arrival(request, attempt.policy, None)
+    if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
+        attempt.release()
+        raise TooLate(request.present_age, attempt.policy.retention.total_seconds())
+    # Not INFO: a log handler that writes to the database would do so in the transaction of each request.
+    logger.debug("%s is claimed.", attempt.row.id)
+    attempt.prepare_handler(arrival)
+
+
+def _take_over(record: Record, attempt: Claim, request: KeyedRequest) -> None:
+    """Return only if this request now owns the claim of an earlier one, whose lease has expired."""
+    _require_may_take_over(record, attempt.policy)
+    attempt.require_resumable(record)
     arrival = _decide_arrival(request, attempt.policy, record)
     if arrival is RequestOutcome.LATE and attempt.policy.refuse_late:
-        if record is None:
-            attempt.release()
         raise TooLate(request.present_age, attempt.policy.retention.total_seconds())
-    if record is None:
-        # Not INFO: a log handler that writes to the database would do so in the transaction of each request.
-        logger.debug("%s is claimed.", attempt.row.id)
-    elif attempt.take_over(record):
-        logger.warning("%s is taken over: its lease expired in attempt %d.", attempt.row.id, record.attempts)
-    else:
+    if not attempt.take_over(record):
         raise InProgress
+    logger.warning("%s is taken over: its lease expired in attempt %d.", attempt.row.id, record.attempts)
     attempt.prepare_handler(arrival)
-    return None
 
 
 def _claim_when_free(attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:

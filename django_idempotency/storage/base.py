@@ -15,6 +15,7 @@ from ..core.errors import StoreUnavailable
 from ..core.fingerprint import KEYED_SCHEME
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
+from ..internals.django.db_savepoints import SentSavepoint
 from .contents import read_progress, read_response
 from .encryption import CannotDecrypt, require_key
 
@@ -59,12 +60,18 @@ class Store(Protocol):
     """Whether a record can only be sealed into a partition for its expiry."""
 
     def claim(
-        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+        self,
+        claim: ClaimRow,
+        *,
+        watch_transaction: bool = False,
+        savepoint_before: SentSavepoint | None = None,
+        savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
         """Try to claim the key.
 
         :param watch_transaction: call ``watch_transaction`` with the claim's idle timeout in the same round trip.
-        :param first: a SAVEPOINT statement to send before the claim, in the same round trip. ``then`` is sent after it.
+        :param savepoint_before: set it before the claim. Only connections to PostgreSQL have such savepoints.
+        :param savepoint_after: set it after the claim, whatever the answer is.
         """
         ...
 

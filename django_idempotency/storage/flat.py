@@ -16,6 +16,7 @@ from django.db import OperationalError, connections, models, transaction
 
 from ..core.contexts import contextmanager
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
+from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
 from ..transactions.errors import sqlstate
 from .base import Lease
@@ -55,10 +56,15 @@ class FlatStore(PortableStore):
         self._server = PostgresStore(alias)  # for the queries that do not use the key table
 
     def claim(
-        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+        self,
+        claim: ClaimRow,
+        *,
+        watch_transaction: bool = False,
+        savepoint_before: SentSavepoint | None = None,
+        savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
-        if first:
-            self._send(first)
+        if savepoint_before:
+            savepoint_before.send()
         if self._send("SHOW transaction_isolation") == "read committed":
             answer = self._unless_taken(claim.max_wait, partial(super().claim, claim), ClaimAnswer(Verdict.WAITED))
         else:
@@ -66,8 +72,8 @@ class FlatStore(PortableStore):
         answer.primary = primaries.get(connections[self.alias])  # The claim called now(), which updates this.
         if watch_transaction:
             answer.backend_pid = self.watch_transaction(claim.silence or claim.lease)
-        if then:
-            self._send(then)
+        if savepoint_after:
+            savepoint_after.send()
         return answer
 
     def claim_committed(self, claim: ClaimRow) -> ClaimAnswer:

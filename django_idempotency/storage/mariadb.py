@@ -21,6 +21,7 @@ from ..core.contexts import contextmanager
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
 from ..internals.django import db
+from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
 from ..transactions.errors import find_first_failure, sqlstate
 from ..transactions.state import execute_unwrapped
@@ -88,7 +89,12 @@ class MariaDBStore(PortableStore):
     renews_leases = True
 
     def claim(
-        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+        self,
+        claim: ClaimRow,
+        *,
+        watch_transaction: bool = False,
+        savepoint_before: SentSavepoint | None = None,
+        savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         self._check_server(connection)

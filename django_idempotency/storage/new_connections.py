@@ -16,7 +16,7 @@ from datetime import datetime, timedelta, timezone
 from functools import lru_cache
 from time import monotonic
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from django.db import Error as DatabaseFailure, connections
 
@@ -27,7 +27,7 @@ from ..transactions.errors import SERIALIZATION_FAILURE, is_cut_short, is_in_bro
 from ..transactions.resets import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
-from .round_trips import execute_after
+from .round_trips import Extras, execute_after
 from .standbys import PRIMARY, primaries
 
 PLAIN_CLAIMS = 5
@@ -102,6 +102,8 @@ WITH sealed AS (SELECT FROM idempotency_key_sealed WHERE id = %(id)s), withdrawn
 SELECT true FROM sealed
 """
 
+_CLAIM_QUERIES = (_SEARCH, _INSERT, _NOTICE_PARTITIONS, _SEARCH_AGAIN)
+
 _LIMIT_SILENCE = """
 SELECT CASE WHEN current_setting('{setting}') = '0' OR current_setting('{setting}')::interval > '{limit} ms'
     THEN set_config('{setting}', '{limit}', true) END,
@@ -137,38 +139,49 @@ class NewConnectionStore(PostgresStore):
         self._is_direct = False
         self._has_other_isolation = False
         self._claims: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+        self._has_called_function: WeakSet[Any] = WeakSet()
 
     def _is_new(self, connection: Any) -> bool:
         """Return whether the server process has probably not called the functions, and will end soon."""
-        return self._is_direct and 0 < self._claims.get(connection.connection.pgconn, 0) <= PLAIN_CLAIMS
+        pgconn = connection.connection.pgconn
+        if not self._is_direct or pgconn in self._has_called_function:
+            return False
+        return 0 < self._claims.get(pgconn, 0) <= PLAIN_CLAIMS
 
-    def _claim(
-        self, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool = False
-    ) -> ClaimAnswer:
+    def _claim(self, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
         connection: Any = connections[self.alias]
         # In autocommit, the claim is that of an operation, whose steps need the functions in any case.
         if _is_persistent(connection) or connection.get_autocommit() or not db.supports_multiple_statements(connection):
-            return super()._claim(claim, silence, first, then, commits=commits)
+            return super()._claim(claim, extras)
         pgconn = connection.connection.pgconn
         self._claims[pgconn] = self._claims.get(pgconn, 0) + 1
-        answer = None
         if self._is_new(connection):
-            began = monotonic()
-            try:
-                answer = _claim_plainly(connection, claim, silence, first, then, commits=commits)
-                first = f"RELEASE {then}" if then else None  # The savepoint of the view must follow the claim.
-            except _RolledBack:
-                first = None
-            if answer is None:
-                # Rounded, because statements are cached by their text.
-                claim = replace(claim, max_wait=claim.max_wait - round(monotonic() - began, 1))
-        if answer is None:
-            self._claims[pgconn] += PLAIN_CLAIMS
-            answer = super()._claim(claim, silence, first, then, commits=commits)
+            answer = self._claim_plainly_first(connection, claim, extras)
+        else:
+            answer = self._claim_with_function(connection, claim, extras)
         self._has_other_isolation |= answer.verdict is Verdict.WRONG_ISOLATION
         # A pooler gives its clients process ids of its own.
         self._is_direct = answer.backend_pid == pgconn.backend_pid and not self._has_other_isolation
         return answer
+
+    def _claim_plainly_first(self, connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
+        """Try the plain statements. If they give no answer, call the function with what is left of ``max_wait``."""
+        began = monotonic()
+        try:
+            answer = _claim_plainly(connection, claim, extras)
+        except _RolledBack:
+            before = None  # It has been sent, and the rollback has kept it.
+        else:
+            if answer is not None:
+                return answer
+            before = extras.release_savepoint  # The savepoint of the view is set again, after the claim that counts.
+        waited = round(monotonic() - began, 1)  # Rounded, because statements are cached by their text.
+        claim = replace(claim, max_wait=claim.max_wait - waited)
+        return self._claim_with_function(connection, claim, extras._replace(before=before))
+
+    def _claim_with_function(self, connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
+        self._has_called_function.add(connection.connection.pgconn)
+        return super()._claim(claim, extras)
 
     def _send_seal_and_commit(self, cursor: Any, arguments: tuple[Any, ...], retention: float, lease: float) -> None:
         if self._is_new(cursor.db):
@@ -191,15 +204,13 @@ def _is_persistent(connection: Any) -> bool:
     return bool(connection.settings_dict["CONN_MAX_AGE"] != 0 or connection.settings_dict["OPTIONS"].get("pool"))
 
 
-def _claim_plainly(
-    connection: Any, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool
-) -> ClaimAnswer | None:
+def _claim_plainly(connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAnswer | None:
     """Return the answer, or ``None`` if all statements have run and the function must decide."""
-    message = _claim_message(claim.max_wait, silence, then, commits=commits)
+    message = _claim_message(claim.max_wait, extras)
     had_errors = db.had_errors(connection)
     with connection.cursor() as cursor:
         try:
-            execute_after(cursor, message, _claim_arguments(claim), first=first, may_begin=commits or then is not None)
+            execute_after(cursor, message, _claim_arguments(claim), first=extras.before, may_begin=extras.may_begin)
         except DatabaseFailure as error:
             if status_of(connection) != IN_ERROR or is_in_broken_transaction(error) or is_cut_short(error):
                 raise
@@ -211,35 +222,33 @@ def _claim_plainly(
             # The function can tell a concurrent claim from a locked table, and can replay on a server that is
             # read-only.
             raise _RolledBack from None
-        prepared, found, inserted, _, sealed = (_next_row(cursor) for _ in range(5))
-    backend_pid, primary, isolation, *_ = prepared
-    if inserted and not sealed:
+        rows = {query: _next_row(cursor) for query in (_PREPARE, *_CLAIM_QUERIES)}
+    backend_pid, primary, isolation, *_ = rows[_PREPARE]
+    if rows[_INSERT] and not rows[_SEARCH_AGAIN]:
         return ClaimAnswer(Verdict.CLAIMED, backend_pid=backend_pid, primary=primary)
-    if found and isolation == "read committed":
-        record = _read_sealed(claim, found[1:])
+    if rows[_SEARCH] and isolation == "read committed":
+        _, *columns = rows[_SEARCH]
+        record = _read_sealed(claim, columns)
         if record:
             return ClaimAnswer(Verdict.FOUND, record, backend_pid, primary)
     return None
 
 
 @lru_cache
-def _claim_message(max_wait: float, silence: float | None, then: str | None, *, commits: bool) -> str:
+def _claim_message(max_wait: float, extras: Extras) -> str:
     statements = [
         f"SAVEPOINT {_SAVEPOINT}",
         _PREPARE,
         f"SET LOCAL lock_timeout = {milliseconds(max_wait)}",
         "SET LOCAL constraint_exclusion = off",  # The planner would read the CHECK of each partition in vain.
-        _SEARCH,
-        _INSERT,
-        _NOTICE_PARTITIONS,
-        _SEARCH_AGAIN,
+        *_CLAIM_QUERIES,
     ]
-    statements += ["COMMIT AND CHAIN"] if commits else [_RESTORE, f"RELEASE SAVEPOINT {_SAVEPOINT}"]
-    if silence is not None:
+    statements += ["COMMIT AND CHAIN"] if extras.commits else [_RESTORE, f"RELEASE SAVEPOINT {_SAVEPOINT}"]
+    if extras.silence is not None:
         setting = "idle_in_transaction_session_timeout"
-        statements.append(_LIMIT_SILENCE.format(setting=setting, limit=milliseconds(silence)))
-    if then:
-        statements.append(then)
+        statements.append(_LIMIT_SILENCE.format(setting=setting, limit=milliseconds(extras.silence)))
+    if extras.savepoint:
+        statements.append(extras.savepoint)
     return "; ".join(statements)
 
 
@@ -265,7 +274,7 @@ def _next_row(cursor: Any) -> Any:
     return cursor.fetchone()
 
 
-def _read_sealed(claim: ClaimRow, values: tuple[Any, ...]) -> Record | None:
+def _read_sealed(claim: ClaimRow, values: list[Any]) -> Record | None:
     columns: dict[str, Any] = dict.fromkeys(COLUMNS) | dict(zip(_SEALED_COLUMNS, values, strict=True))
     if columns["state"] != State.SEALED.value:
         return None

@@ -29,6 +29,7 @@ from ..core.states import (
     State,
     Verdict,
 )
+from ..internals.django.db_savepoints import SentSavepoint
 from ..internals.django.querysets import delete_without_signals, read_uncached
 from ..models import IdempotencyKey
 from .ages import NOT_SEALED
@@ -54,7 +55,12 @@ class PortableStore:
         return IdempotencyKey.objects.using(self.alias)
 
     def claim(
-        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+        self,
+        claim: ClaimRow,
+        *,
+        watch_transaction: bool = False,
+        savepoint_before: SentSavepoint | None = None,
+        savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
         now = self._now()
         standing = self._standing(claim.id, now)

@@ -33,10 +33,11 @@ from ..core.states import (
     Verdict,
 )
 from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
+from ..internals.django.db_savepoints import SentSavepoint
 from ..transactions.errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
 from .base import NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
-from .round_trips import Arguments, execute_after, may_send_commit, stopped_before_commit
+from .round_trips import Arguments, Extras, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
@@ -122,28 +123,27 @@ class PostgresStore:
         self.alias = alias
 
     def claim(
-        self, claim: ClaimRow, *, watch_transaction: bool = False, first: str | None = None, then: str | None = None
+        self,
+        claim: ClaimRow,
+        *,
+        watch_transaction: bool = False,
+        savepoint_before: SentSavepoint | None = None,
+        savepoint_after: SentSavepoint | None = None,
     ) -> ClaimAnswer:
-        silence = (claim.silence or claim.lease) if watch_transaction else None
-        return self._claim(claim, silence, first, then)
+        extras = Extras(
+            silence=(claim.silence or claim.lease) if watch_transaction else None,
+            before=savepoint_before.statement if savepoint_before else None,
+            savepoint=savepoint_after.statement if savepoint_after else None,
+        )
+        return self._claim(claim, extras)
 
-    def _claim(
-        self, claim: ClaimRow, silence: float | None, first: str | None, then: str | None, *, commits: bool = False
-    ) -> ClaimAnswer:
-        """:param commits: commit the claim, and begin the transaction to which ``silence`` applies."""
-        if commits:
-            silence, then = None, f"COMMIT AND CHAIN; SELECT {_limit_silence(silence)}"
+    def _claim(self, claim: ClaimRow, extras: Extras) -> ClaimAnswer:
         statement = _claim_statement(
-            claim.fingerprint_scheme,
-            claim.mode,
-            claim.lease,
-            claim.max_wait,
-            claim.retention,
-            silence=silence,
-            then=then,
+            claim.fingerprint_scheme, claim.mode, claim.lease, claim.max_wait, claim.retention, extras=extras
         )
         arguments = (claim.id.hex, claim.scope, claim.key, claim.fingerprint, claim.owner_token.hex)
-        answer, body, backend_pid, primary = self._row(statement, arguments, first=first, may_begin=then is not None)
+        row = self._row(statement, arguments, first=extras.before, may_begin=extras.may_begin)
+        answer, body, backend_pid, primary = row
         if answer.startswith("{"):
             return ClaimAnswer(Verdict.FOUND, _record(claim.id, answer, body), backend_pid, primary)
         return ClaimAnswer(Verdict(answer), backend_pid=backend_pid, primary=primary)
@@ -170,7 +170,7 @@ class PostgresStore:
         )
 
     def claim_and_begin(self, claim: ClaimRow, *, silence: float) -> ClaimAnswer:
-        answer = self._claim(claim, silence, None, None, commits=True)
+        answer = self._claim(claim, Extras(silence, commits=True))
         if answer.verdict is Verdict.WRONG_ISOLATION:
             _reads_committed[connections[self.alias].connection] = False
         return answer
@@ -368,19 +368,16 @@ class PostgresStore:
 
 @lru_cache
 def _claim_statement(
-    scheme: int,
-    mode: IdempotencyMode,
-    lease: float,
-    max_wait: float,
-    retention: float,
-    *,
-    silence: float | None,
-    then: str | None,
+    scheme: int, mode: IdempotencyMode, lease: float, max_wait: float, retention: float, *, extras: Extras
 ) -> str:
     terms = f"'{scheme}', '{mode.value}', '{lease:f} s', {milliseconds(max_wait)}, '{retention:f} s'"
-    backend_pid = "pg_backend_pid()" if silence is None else _limit_silence(silence)
-    claim = f"SELECT answer, body, {backend_pid}, {PRIMARY} FROM idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"  # noqa: S608
-    return f"{claim}; {then}" if then else claim
+    call = f"idempotency_claim_v2(%s, %s, %s, %s, %s, {terms})"
+    if extras.commits:
+        claim = f"SELECT answer, body, pg_backend_pid(), {PRIMARY} FROM {call}"  # noqa: S608
+        return f"{claim}; COMMIT AND CHAIN; SELECT {_limit_silence(extras.silence)}"
+    backend_pid = "pg_backend_pid()" if extras.silence is None else _limit_silence(extras.silence)
+    claim = f"SELECT answer, body, {backend_pid}, {PRIMARY} FROM {call}"  # noqa: S608
+    return f"{claim}; {extras.savepoint}" if extras.savepoint else claim
 
 
 @lru_cache

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import select
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -20,6 +20,29 @@ from ..internals.django.db_savepoints import NestedSavepoint, Savepoint, SentSav
 from ..internals.psycopg import IN_ERROR, IN_TRANSACTION, awaits_begin, execute_with_begin, is_in_own_block
 
 Arguments = tuple[Any, ...] | dict[str, Any] | None
+
+
+class Extras(NamedTuple):
+    """What is sent in the same round trip as a claim."""
+
+    silence: float | None
+    """The idle timeout to set on the handler's transaction."""
+    before: str | None = None
+    """The statement that precedes the claim."""
+    savepoint: str | None = None
+    """The SAVEPOINT statement that follows the claim."""
+    commits: bool = False
+    """Whether to commit the claim, and begin the handler's transaction."""
+
+    @property
+    def may_begin(self) -> bool:
+        """Whether the claim has several statements in any case, so that BEGIN can join them."""
+        return self.commits or self.savepoint is not None
+
+    @property
+    def release_savepoint(self) -> str | None:
+        """The statement that releases ``savepoint``: RELEASE SAVEPOINT and its name."""
+        return f"RELEASE {self.savepoint}" if self.savepoint else None
 
 
 def savepoint_on(connection: BaseDatabaseWrapper) -> Savepoint:

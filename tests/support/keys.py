@@ -13,7 +13,6 @@ from django.db import connections, transaction
 from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import ClaimAnswer, ClaimRow, IdempotencyMode, RecordedResponse, Sealing, Verdict
-from django_idempotency.internals.django.db_savepoints import NestedSavepoint
 from django_idempotency.storage import Store, store_for
 
 CREATED = RecordedResponse(201, (("Content-Type", "application/json"), ("Location", "/charges/7")), b'{"id": 7}')
@@ -63,7 +62,7 @@ class Keys:
 
     def claim(self, claim: ClaimRow, *, watch_transaction: bool = False) -> ClaimAnswer:
         with self.atomic():
-            return self.store.claim(claim, watch_transaction=watch_transaction, then=NestedSavepoint.statement)
+            return self.store.claim(claim, watch_transaction=watch_transaction)
 
     def own(self, claim: ClaimRow) -> ClaimRow:
         assert self.claim(claim).verdict is Verdict.CLAIMED

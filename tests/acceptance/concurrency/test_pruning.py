@@ -133,7 +133,7 @@ def claim_and_seal(keys):
     """In one transaction, and no wait for a lock of anybody's is excused."""
     with keys.atomic():
         claim = new_claim(max_wait=0.1)
-        assert keys.store.claim(claim, watch_transaction=True, then=None).verdict is Verdict.CLAIMED
+        assert keys.store.claim(claim, watch_transaction=True).verdict is Verdict.CLAIMED
         assert keys.seal(claim, durable=True) is Sealing.SEALED
 
 

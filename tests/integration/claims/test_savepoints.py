@@ -218,7 +218,7 @@ def test_its_text_is_the_same_for_each_request_so_that_the_driver_can_keep_it(sh
 def claim_at_the_start(keys, claim):
     """As an ATOMIC request does: nothing was sent in this transaction yet."""
     savepoint = SentSavepoint(connections[keys.alias])
-    answer = keys.store.claim(claim, watch_transaction=False, then=savepoint.statement)
+    answer = keys.store.claim(claim, watch_transaction=False, savepoint_after=savepoint)
     if answer.verdict is Verdict.CLAIMED:
         savepoint.enter()
     return savepoint, answer

@@ -9,6 +9,7 @@ import pytest
 from django.db import OperationalError, connections
 
 from django_idempotency.core.states import Sealing, State, Verdict
+from django_idempotency.internals.django.db_savepoints import SentSavepoint
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions
 from django_idempotency.storage.new_connections import PLAIN_CLAIMS
@@ -37,7 +38,9 @@ def rival(shared_lab):
 
 
 def claim_as_a_view(keys, claim):
-    return keys.store.claim(claim, watch_transaction=True, then="SAVEPOINT view")
+    savepoint = SentSavepoint(connections[keys.alias])
+    savepoint.statement = "SAVEPOINT view"
+    return keys.store.claim(claim, watch_transaction=True, savepoint_after=savepoint)
 
 
 def commit(keys, claim, token=None):

@@ -90,7 +90,7 @@ def test_the_limit_of_silence_is_the_lease_and_never_raises_a_smaller_one(shared
 def test_an_owner_that_hangs_in_its_transaction_is_ended_and_the_key_is_free(shared_lab, owner, rival):
     claim = new_claim(lease=0.05)
     connections[owner.alias].set_autocommit(False)
-    owner.store.claim(claim, watch_transaction=True, then=None)
+    owner.store.claim(claim, watch_transaction=True)
     assert rival.claim(rival_of(claim, max_wait=PATIENT)).verdict is Verdict.CLAIMED
     with pytest.raises(Error):
         owner.store.find(claim.id)

@@ -205,7 +205,7 @@ def _claim_and_seal(pipe: Connection) -> None:
         )  # fmt: skip
         with transaction.atomic():
             begun = time.monotonic()
-            answer = store.claim(claim, watch_transaction=True, then=None)
+            answer = store.claim(claim, watch_transaction=True)
             claims.append(Claim(begun, time.monotonic() - begun))
             sealing = store.seal(claim.id, claim.owner_token, response, retention=86_400.0, lease=30.0, durable=True)
         if (answer.verdict, sealing) != (states.Verdict.CLAIMED, states.Sealing.SEALED):

@@ -99,7 +99,7 @@ def _seal(body: bytes, day: int) -> str:
     )  # fmt: skip
     headers = (("Content-Type", "application/json"), ("Location", f"https://shop.example/charges/{key}/"))
     with transaction.atomic():
-        store.claim(claim, watch_transaction=True, then=None)
+        store.claim(claim, watch_transaction=True)
         store.seal(
             claim.id,
             claim.owner_token,
