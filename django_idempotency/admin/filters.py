@@ -15,8 +15,8 @@ from django.utils.translation import gettext as _, pgettext_lazy
 from ..core.causes import Cause
 from ..core.states import State
 from ..recovery.resuming import select_keys
-from ..storage.ages import claim_conditions
-from ..storage.causes import system_of_claim, unfinished_keys
+from ..storage.ages import claim_conditions, unfinished_keys
+from ..storage.causes import system_of_claim
 from ..support.display import CAUSE_LABELS, ON_SCREEN, format_duration
 from ..transactions.state import time_limit
 from .base import CLAIM_STATES, database_of, databases_of

@@ -14,8 +14,7 @@ from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.wording import number_of
 from ..monitoring import history
-from ..storage.ages import needs_review
-from ..storage.causes import unfinished_keys
+from ..storage.ages import needs_review, unfinished_keys
 from ..transactions.state import time_limit
 from .ids import build_message
 

@@ -25,8 +25,7 @@ from ..outbox.checks import check_unsent_tasks
 from ..retention.partitions import list_partitions
 from ..retention.removal import trusted_now
 from ..storage import inspection, store_for
-from ..storage.ages import needs_review, span, stale_for
-from ..storage.causes import unfinished_keys
+from ..storage.ages import needs_review, span, stale_for, unfinished_keys
 from ..storage.dialects import Now
 from .encryption import check_encryption_keys
 from .failures import check_failing_endpoints, has_failed_repeatedly, report_failing_keys

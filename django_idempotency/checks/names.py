@@ -18,7 +18,7 @@ from ..functions import registered_names
 from ..monitoring import history
 from ..operations.discovery import load_operations
 from ..retention.chunks import latest
-from ..storage.causes import unfinished_keys
+from ..storage.ages import unfinished_keys
 from ..storage.dialects import Now
 from ..transactions.state import time_limit
 from .ids import build_message

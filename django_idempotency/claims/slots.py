@@ -21,8 +21,7 @@ from ..core.fingerprint import SCHEME
 from ..core.keys import record_id
 from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
-from ..storage.ages import claims_by_id, claims_in_flight, with_ages
-from ..storage.causes import SLOT_SCOPE
+from ..storage.ages import SLOT_SCOPE, claims_by_id, claims_in_flight, with_ages
 from ..storage.portable import PortableStore
 from . import renewal
 

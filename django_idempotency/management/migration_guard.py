@@ -14,7 +14,7 @@ from django.db.models import Model
 from ..core.wording import number_of
 from ..internals.django.commands import find_running_commands
 from ..models import IdempotencyKey, StagedTask
-from ..storage.causes import unfinished_keys
+from ..storage.ages import unfinished_keys
 
 _FORCE = "IDEMPOTENCY_DROP_UNFINISHED"
 

@@ -11,8 +11,7 @@ from django.db.models import Count, Max, Q
 
 from ..core.wording import in_words, number_of
 from ..outbox import staged_tasks
-from ..storage.ages import is_paused, is_stale, needs_review, stale_for
-from ..storage.causes import unfinished_keys
+from ..storage.ages import is_paused, is_stale, needs_review, stale_for, unfinished_keys
 from ..storage.dialects import Now
 from ..transactions.state import time_limit
 

@@ -21,7 +21,7 @@ from ..core.causes import Cause
 from ..core.setting_texts import to_duration
 from ..core.wording import number_of, visible
 from ..recovery.resuming import ResumableGroup, count_resumable, resume_keys, select_keys
-from ..storage.causes import unfinished_keys
+from ..storage.ages import unfinished_keys
 from . import reports
 from .remaining import count_remaining
 from .reports import DatabaseReport, Options, Output

@@ -24,9 +24,8 @@ from ..core.request_outcomes import ENDPOINT_LENGTH, RequestOutcome
 from ..internals.django.db import supports_multiple_statements
 from ..internals.django.querysets import delete_without_signals
 from ..models import OldestInFlight, OutcomeCount
-from ..storage.ages import is_stale, needs_review, span
+from ..storage.ages import is_stale, needs_review, span, unfinished_keys
 from ..storage.base import as_kept
-from ..storage.causes import unfinished_keys
 from ..storage.dialects import DIALECTS, Interval, Now
 from ..storage.schema import is_missing
 from ..transactions.state import time_limit

@@ -13,8 +13,8 @@ from django.db.models.lookups import Exact, LessThanOrEqual
 from ..core.causes import Cause
 from ..operations.discovery import load_operations
 from ..storage import store_for
-from ..storage.ages import is_stale, needs_review, span
-from ..storage.causes import cause_of_claim, system_of_claim, unfinished_keys
+from ..storage.ages import is_stale, needs_review, span, unfinished_keys
+from ..storage.causes import cause_of_claim, system_of_claim
 from ..storage.dialects import InDoubtSince, Now, TurnedAwaySince
 from ..transactions.state import time_limit
 from .history import age_of_oldest, is_waiting

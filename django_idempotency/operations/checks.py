@@ -16,9 +16,8 @@ from ..conf import current, problems
 from ..core.progress import Progress
 from ..core.wording import in_words, number_of, spell_duration
 from ..storage import store_for
-from ..storage.ages import claims_by_id
+from ..storage.ages import claims_by_id, unfinished_keys
 from ..storage.base import skip_unreadable
-from ..storage.causes import unfinished_keys
 from ..storage.dialects import Now
 from .definitions import CallOptions, Definition
 from .discovery import load_operations

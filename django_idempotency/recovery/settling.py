@@ -37,8 +37,7 @@ from ..operations.terms import restore_terms
 from ..preconditions.operations import raise_version_of_mark
 from ..signals import report
 from ..storage import Store, store_for
-from ..storage.ages import claims_in_flight
-from ..storage.causes import SLOT_SCOPE
+from ..storage.ages import SLOT_SCOPE, claims_in_flight
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.request import RequestTransactions
 from .choosing import SystemReply

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 NOT_SEALED = ~Q(state=State.SEALED.value)
 """For a query by id. With "in flight", PostgreSQL may read all claims of a flat table through its index of states."""
 
+SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
+"""The scope of all slots (``claims.slots``). Workers of 0.4.0 know them by this text."""
+
 
 def claims_by_id(alias: str, ids: Collection[UUID]) -> Keys:
     return IdempotencyKey.objects.using(alias).filter(NOT_SEALED, id__in=ids)
@@ -30,6 +33,11 @@ def claims_by_id(alias: str, ids: Collection[UUID]) -> Keys:
 
 def claims_in_flight(alias: str) -> Keys:
     return IdempotencyKey.objects.using(alias).filter(state=State.IN_FLIGHT.value)
+
+
+def unfinished_keys(alias: str) -> Keys:
+    """Return the claims in flight that stand for work of the project."""
+    return claims_in_flight(alias).exclude(scope=SLOT_SCOPE)
 
 
 def with_ages(keys: Keys) -> Keys:

@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db.models import Case, CharField, Func, Q, Value, When
 
 from ..core.causes import Cause, prefix_of
-from .ages import claims_in_flight, needs_review
+from .ages import needs_review
 from .backlog_sql import SYSTEM_NAME
 from .dialects import Now
-
-if TYPE_CHECKING:
-    from .ages import Keys
-
-SLOT_SCOPE = "sweeper django_idempotency.tasks.sweep:RUN"
-"""The scope of all slots (``claims.slots``). Workers of 0.4.0 know them by this text."""
-
-
-def unfinished_keys(alias: str) -> Keys:
-    """Return the claims in flight that stand for work of the project."""
-    return claims_in_flight(alias).exclude(scope=SLOT_SCOPE)
 
 
 def cause_of_claim() -> Case:

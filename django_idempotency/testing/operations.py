@@ -25,8 +25,7 @@ from ..operations.answers import RUN, read_body
 from ..operations.hold_reasons import UnansweredCall, UnexecutedCall
 from ..recovery.settling import SweptClaim, sweep_claim
 from ..storage import store_for
-from ..storage.ages import claims_in_flight, needs_review
-from ..storage.causes import unfinished_keys
+from ..storage.ages import claims_in_flight, needs_review, unfinished_keys
 from ..storage.contents import write_progress
 
 

@@ -22,8 +22,7 @@ from ...retention.partitions import list_partitions
 from ...retention.removal import trusted_now
 from ...retention.rules import PlannedAction, plan_actions
 from ...storage import store_for
-from ...storage.ages import needs_review, with_ages
-from ...storage.causes import unfinished_keys
+from ...storage.ages import needs_review, unfinished_keys, with_ages
 from ...storage.dialects import Interval, Size
 from ...transactions.state import time_limit
 from .series import ANSWERED, Range, Series, build_series

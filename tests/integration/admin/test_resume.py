@@ -13,7 +13,7 @@ from django_idempotency.admin import keys as key_admin, resume_pages
 from django_idempotency.core.causes import Cause
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import resuming
-from django_idempotency.storage.causes import SLOT_SCOPE
+from django_idempotency.storage.ages import SLOT_SCOPE
 from tests.support.records import claim
 from tests.support.reviews import ids_in_review, in_review
 

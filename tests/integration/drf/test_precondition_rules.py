@@ -13,7 +13,7 @@ import pytest
 from django.db import connection
 from hypothesis import HealthCheck, Phase, given, settings, strategies as st
 
-from django_idempotency.storage.causes import unfinished_keys
+from django_idempotency.storage.ages import unfinished_keys
 from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.interleaving import Threads
 from tests.support.order_programs import Shop, edits, patches, payments

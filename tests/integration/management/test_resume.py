@@ -23,8 +23,8 @@ from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown
 from django_idempotency.operations import NotExecuted, System
 from django_idempotency.recovery import resuming
 from django_idempotency.recovery.sweeping import SweepOutcome
+from django_idempotency.storage.ages import unfinished_keys
 from django_idempotency.storage.base import NEVER
-from django_idempotency.storage.causes import unfinished_keys
 from tests.integration.recovery.helpers import RETENTION, sent_ago, stale
 from tests.support.backends import SERVER, on_both_stores
 from tests.support.reviews import ids_in_review, in_review

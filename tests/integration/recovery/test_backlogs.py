@@ -25,8 +25,7 @@ from django_idempotency.recovery.sweeping import Sweep, SweepOutcome, help_with
 from django_idempotency.schedules import beat_schedule
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage import backlog
-from django_idempotency.storage.ages import claims_in_flight
-from django_idempotency.storage.causes import SLOT_SCOPE
+from django_idempotency.storage.ages import SLOT_SCOPE, claims_in_flight
 from django_idempotency.testing.operations import let_time_pass
 from tests.support.backends import SERVER, on_both_stores, on_postgres
 from tests.support.backlogs import copy_claim

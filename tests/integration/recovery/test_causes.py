@@ -17,7 +17,8 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import MayNotSendAgain, NotExecuted, System, Unknown
 from django_idempotency.outbound import send_request
 from django_idempotency.recovery.sweeping import SweepOutcome
-from django_idempotency.storage.causes import cause_of_claim, system_of_claim, unfinished_keys
+from django_idempotency.storage.ages import unfinished_keys
+from django_idempotency.storage.causes import cause_of_claim, system_of_claim
 from django_idempotency.support.display import CAUSE_LABELS
 
 pytestmark = pytest.mark.wide
