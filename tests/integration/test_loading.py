@@ -1,0 +1,44 @@
+"""A web worker with only the mixin imports no feature."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+from django.db import connection
+
+from tests.support import small_project
+from tests.support.releases import ROOT
+
+pytestmark = pytest.mark.wide
+
+PACKAGE = "django_idempotency"
+FOLDERS = ("celery_tasks", "operations", "outbox", "preconditions", "stripe", "support")
+MODULES = ("functions.py", "outbound.py")
+
+
+def run(root, database, step):
+    command = [sys.executable, small_project.__file__, PACKAGE, json.dumps(database), step]
+    return json.loads(subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(root)}))
+
+
+def test_a_copy_of_the_package_without_its_features_serves_and_replays(tmp_path):
+    shutil.copytree(ROOT / PACKAGE, tmp_path / PACKAGE)
+    for folder in FOLDERS:
+        shutil.rmtree(tmp_path / PACKAGE / folder)
+    for module in MODULES:
+        (tmp_path / PACKAGE / module).unlink()
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "shop.sqlite3")}
+    run(tmp_path, database, "migrate")
+    assert run(tmp_path, database, "2")["answers"] == [[201, '{"id":1}']] * 2
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="each database has its own store")
+@pytest.mark.django_db(transaction=True)
+def test_a_worker_with_only_the_mixin_has_imported_at_most_19000_lines_after_a_request():
+    database = {name: connection.settings_dict[name] for name in ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT")}
+    served = run(ROOT, database, "1")
+    assert [status for status, _ in served["answers"]] == [201]
+    assert served["lines"] <= 19_000

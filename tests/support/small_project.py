@@ -1,0 +1,113 @@
+"""One viewset in a web worker of its own: ``python small_project.py VARIANT DATABASE STEP``.
+
+DATABASE is its settings as JSON. The step is "migrate", "start", or a number of requests with one key. The last line
+of the output has their responses, and the lines that the worker has imported of the variant's package.
+"""
+
+import io
+import json
+import os
+import sys
+from pathlib import Path
+from uuid import uuid4
+
+from django.conf import settings
+
+APPS = {
+    "unprotected": None,
+    "django_idempotency": "django_idempotency",
+    "drf-idempotency": "drf_idempotency",
+    "drf-idempotencykey": "drf_idempotencykey",
+}
+
+urlpatterns = []
+
+
+def start(variant, database):
+    settings.configure(
+        ALLOWED_HOSTS=["shop"],
+        DATABASES={"default": database},
+        INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "rest_framework"],
+        MIDDLEWARE=["drf_idempotency.middleware.IdempotencyMiddleware"] if variant == "drf-idempotency" else [],
+        ROOT_URLCONF=__name__,
+        SECRET_KEY="not secret",
+    )
+    if APPS[variant]:
+        settings.INSTALLED_APPS += [APPS[variant]]
+
+    from django.core.wsgi import get_wsgi_application
+
+    application = get_wsgi_application()
+    add_viewset(find_mixins(variant))
+    return application
+
+
+def find_mixins(variant):
+    if variant == "django_idempotency":
+        from django_idempotency.drf import IdempotencyMixin
+
+        return [IdempotencyMixin]
+    if variant == "drf-idempotencykey":
+        from drf_idempotencykey.mixins import DrfIdempotencyKeyMixin
+
+        return [DrfIdempotencyKeyMixin]
+    return []
+
+
+def add_viewset(mixins):
+    from django.contrib.auth.models import Group, User
+    from rest_framework import authentication, response, routers, viewsets
+
+    class Authentication(authentication.BaseAuthentication):
+        def authenticate(self, request):
+            return User.objects.get_or_create(username="caller")[0], None
+
+    class Groups(*mixins, viewsets.ViewSet):
+        authentication_classes = (Authentication,)
+
+        def create(self, request):
+            return response.Response({"id": Group.objects.create(name=uuid4().hex).pk}, status=201)
+
+    router = routers.SimpleRouter()
+    router.register("groups", Groups, basename="group")
+    urlpatterns.extend(router.urls)
+
+
+def post(application, key):
+    environ = {
+        "REQUEST_METHOD": "POST",
+        "PATH_INFO": "/groups/",
+        "HTTP_HOST": "shop",
+        "HTTP_IDEMPOTENCY_KEY": key,
+        "CONTENT_TYPE": "application/json",
+        "CONTENT_LENGTH": "2",
+        "wsgi.input": io.BytesIO(b"{}"),
+        "wsgi.url_scheme": "http",
+    }
+    answer = application(environ, lambda status, headers: None)
+    answer.close()
+    return [answer.status_code, answer.content.decode()]
+
+
+def count_lines(package):
+    modules = [module for name, module in sys.modules.items() if name.partition(".")[0] == package]
+    return sum(Path(module.__file__).read_bytes().count(b"\n") for module in modules)
+
+
+def main(variant, database, step):
+    application = start(variant, json.loads(database))
+    if step == "migrate":
+        from django.core.management import call_command
+
+        call_command("migrate", verbosity=0)
+    key = str(uuid4())
+    answers = [post(application, key) for _ in range(int(step) if step.isdigit() else 0)]
+    print(json.dumps({"answers": answers, "lines": count_lines(APPS[variant])}), flush=True)
+    os._exit(0)  # The end of a worker is no part of its start.
+
+
+if __name__ == "__main__":
+    del sys.path[0]  # The helpers beside this file must not hide other modules.
+    if os.environ.get("WITHOUT_CELERY"):
+        sys.modules["celery"] = None
+    main(*sys.argv[1:])
