@@ -27,10 +27,7 @@ logger = logging.getLogger("django_idempotency")
 
 @dataclass(eq=False)
 class Renewal:
-    """A lease that is renewed. Call ``stop`` before the seal, or both could write to the row at the same time.
-
-    A renewal with ``lease=0`` ends the lease. It is repeated, with growing pauses, until the database answers.
-    """
+    """A lease that is renewed. Call ``stop`` before the seal, or both could write to the row at the same time."""
 
     alias: str
     id: UUID
@@ -38,6 +35,8 @@ class Renewal:
     lease: float
     backend_pid: int | None = None
     """The server process that runs the owner's transaction, if other connections can observe it."""
+    ends_lease: bool = field(init=False)
+    """Whether this comes from ``end_later``. The statement that renews a lease ends it, by leaving it no time."""
     cap_deadline: float = field(init=False)
     """When RENEWAL_CAP runs out. After that, the lease is renewed only while the owner has a transaction open."""
     due: float = field(init=False)
@@ -45,6 +44,7 @@ class Renewal:
     """Seconds until the next attempt to end the lease, which double each time."""
 
     def __post_init__(self) -> None:
+        self.ends_lease = self.lease == 0
         self.schedule()
         self.cap_deadline = _next_cap_deadline()
 
@@ -53,7 +53,7 @@ class Renewal:
         self.backend_pid, self.cap_deadline = None, _next_cap_deadline()
 
     def schedule(self) -> None:
-        if self.lease == 0:
+        if self.ends_lease:
             self.due = time.monotonic() + self._pause
             self._pause *= 2
         else:
@@ -87,6 +87,11 @@ def start(alias: str, id: UUID, owner_token: UUID, lease: float, backend_pid: in
     renewal = Renewal(alias, id, owner_token, lease, backend_pid)
     _renewer().add(renewal)
     return renewal
+
+
+def end_later(alias: str, id: UUID, owner_token: UUID) -> None:
+    """End the lease of a claim that could not be released. Try with growing pauses, until the database answers."""
+    start(alias, id, owner_token, lease=0)
 
 
 class _Renewer:
@@ -154,7 +159,7 @@ class _Renewer:
             if not renewals:
                 return
             can_renew = store_for(alias).can_renew(connection)
-            possible = [each for each in renewals if can_renew or not each.lease]
+            possible = [each for each in renewals if can_renew or each.ends_lease]
             owned = _still_owned(connection, possible) if possible else set()
             if len(possible) < len(renewals):
                 logger.warning(
@@ -163,7 +168,7 @@ class _Renewer:
                     alias,
                 )
         for renewal in renewals:
-            if renewal.id not in owned or not renewal.lease:
+            if renewal.id not in owned or renewal.ends_lease:
                 # The lease is lost or has ended. The next write of the owner will fail.
                 self.remove(renewal)
 
