@@ -6,6 +6,8 @@ from django.contrib.auth.models import User
 from django.db import connection, models
 from django.db.models.signals import post_migrate
 from django.test.utils import isolate_apps
+from rest_framework.decorators import action
+from rest_framework.response import Response
 from rest_framework.routers import SimpleRouter
 from rest_framework.serializers import ModelSerializer
 from rest_framework.viewsets import ModelViewSet
@@ -14,7 +16,15 @@ from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 
 from .accounts import serve
 
-__all__ = ["assert_each_tag_passes_once", "concurrency_fields", "make_model", "serializer_of", "serve_model"]
+__all__ = [
+    "action_that",
+    "assert_each_tag_passes_once",
+    "concurrency_fields",
+    "make_model",
+    "save",
+    "serializer_of",
+    "serve_model",
+]
 
 # django-concurrency would create triggers after other tests, when the tables of these tests are gone.
 post_migrate.disconnect(dispatch_uid="post_syncdb_concurrency_handler")
@@ -57,6 +67,23 @@ def serve_model(request, settings):
 
     settings.IDEMPOTENCY = {"METHODS": ["POST", "PUT", "PATCH", "DELETE"]}
     return serve_model
+
+
+def save(view, order):
+    order.save()
+
+
+def action_that(change=save, **options):
+    """Return the extra action ``ship``, which sets a note on the order and then calls ``change``."""
+
+    @action(detail=True, methods=["post"], **options)
+    def ship(view, request, pk):
+        order = view.get_object()
+        order.note = "shipped"
+        result = change(view, order)
+        return result if isinstance(result, Response) else Response(view.get_serializer(order).data)
+
+    return ship
 
 
 def assert_each_tag_passes_once(send, order):

@@ -30,7 +30,7 @@ both = pytest.mark.parametrize(
 
 
 def try_to(invoice, order=7):
-    """The result; or nothing, if a twin is at work, or has taken over because this thread had no turn for a second."""
+    """Return the result, or {} if a duplicate is running, or has taken over while this thread was kept waiting."""
     try:
         return invoice(order)
     except (InProgress, LeaseLost):
@@ -44,17 +44,15 @@ def test_of_twenty_at_once_one_takes_effect_and_all_get_its_result(crowd, invoic
     assert invoices.written(7) == 1
 
 
-def test_a_twin_of_one_that_joined_a_transaction_waits_and_keeps_its_own(crowd):
-    """The caller of the first has not committed yet. That of the second can go on with other work."""
-
-    def twin():
+def test_a_duplicate_of_an_uncommitted_call_is_refused_and_its_transaction_stays_usable(crowd):
+    def repeat_order_7_then_invoice_8():
         with transaction.atomic():
             return [try_to(invoices.atomic, order) for order in (7, 8)]
 
-    invoices.atomic(1)  # opens the accounts, for which the twin would wait too
+    invoices.atomic(1)  # opens the accounts, for which the other thread would wait too
     with transaction.atomic():
         first = invoices.atomic(7)
-        refused, other = crowd.start(twin).result(60)
+        refused, other = crowd.start(repeat_order_7_then_invoice_8).result(60)
     assert refused == {}
     assert other["amount"] == 1
     assert invoices.atomic(7) == first
@@ -63,19 +61,20 @@ def test_a_twin_of_one_that_joined_a_transaction_waits_and_keeps_its_own(crowd):
 
 @pytest.mark.mariadb
 def test_a_caller_that_has_lost_its_writes_in_a_deadlock_is_not_told_to_skip_a_key(crowd):
-    nothing = once(key="{order}", name="tests.deadlock", mode=IdempotencyMode.ATOMIC, max_wait=timedelta(seconds=20))(
-        lambda order: None
-    )
+    @once(key="{order}", name="tests.deadlock", mode=IdempotencyMode.ATOMIC, max_wait=timedelta(seconds=20))
+    def claim_key(order):
+        """Only the lock on the key matters, which lasts until the caller's transaction ends."""
+
     both_have_one = threading.Barrier(2)
 
-    def take(first, second):
+    def claim_both(first, second):
         with suppress(TransactionConflict), transaction.atomic():
-            nothing(first)
+            claim_key(first)
             both_have_one.wait(30)
-            nothing(second)
+            claim_key(second)
             return True
 
-    started = [crowd.start(take, *orders) for orders in ((1, 2), (2, 1))]
+    started = [crowd.start(claim_both, *orders) for orders in ((1, 2), (2, 1))]
     assert {each.result(60) for each in started} == {True, None}
 
 

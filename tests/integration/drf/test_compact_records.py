@@ -16,12 +16,14 @@ pytestmark = pytest.mark.wide
 
 
 @pytest.fixture
-def api(settings, admin_user):
-    def make(policy=None, **attributes):
+def serve_accounts(settings, admin_user):
+    """Serve a compact viewset with these attributes, and return a function that sends requests with one key to it."""
+
+    def serve_accounts(policy=None, **attributes):
         policy = IdempotencyPolicy(**{"compact": True} | (policy or {}))
         return serve(settings, admin_user, routes(IdempotencyMixin, idempotency_policy=policy, **attributes))
 
-    return make
+    return serve_accounts
 
 
 def deny(*_):
@@ -30,8 +32,8 @@ def deny(*_):
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("policy", [{}, {"mode": "leased"}, {"max_response_bytes": 5}])
-def test_a_compact_replay_shows_the_object_as_it_is_now(api, policy):
-    send = api(policy, get_success_headers=lambda *_: {"Location": "/there/", "ETag": '"first"'})
+def test_a_compact_replay_shows_the_object_as_it_is_now(serve_accounts, policy):
+    send = serve_accounts(policy, get_success_headers=lambda *_: {"Location": "/there/", "ETag": '"first"'})
     first = send("post")
     assert IdempotencyKey.objects.get().response_body is None
     assert send("post").content == first.content
@@ -41,10 +43,11 @@ def test_a_compact_replay_shows_the_object_as_it_is_now(api, policy):
     assert (retry["Idempotent-Replayed"], retry["Location"], retry.get("ETag")) == ("true", "/there/", None)
 
 
-def test_a_deleted_object_gives_410_and_is_not_created_again(api):
-    api()("post")
+def test_a_deleted_object_gives_410_and_is_not_created_again(serve_accounts):
+    send = serve_accounts()
+    send("post")
     Account.objects.all().delete()
-    retry = api()("post")
+    retry = send("post")
     assert (retry.status_code, retry.json()["original_status"], Account.objects.count()) == (410, 201, 0)
 
 
@@ -58,12 +61,15 @@ def test_a_deleted_object_gives_410_and_is_not_created_again(api):
         ({"get_object": deny}, 403),
     ],
 )
-def test_a_view_that_no_longer_shows_the_object_refuses_the_retry(api, admin_user, later, status):
+def test_a_view_that_no_longer_shows_the_object_refuses_the_retry(serve_accounts, admin_user, later, status):
     pk = AccountFactory(owner=admin_user).pk
-    first = api()("patch", pk)
+    send = serve_accounts()
+    first = send("patch", pk)
     Account.objects.update(name="later")
-    assert api(**later)("patch", pk).status_code == status
-    assert api()("patch", pk).json() == first.json() | {"name": "later"}
+    send = serve_accounts(**later)
+    assert send("patch", pk).status_code == status
+    send = serve_accounts()  # The view is as it was at first.
+    assert send("patch", pk).json() == first.json() | {"name": "later"}
 
 
 def with_token(view, request):
@@ -83,10 +89,12 @@ def with_token(view, request):
         {"policy": {"compact": False}},
     ],
 )
-def test_refusals_and_bodies_that_cannot_be_rendered_again_are_recorded_whole(api, attributes):
-    first = api(**attributes)("post")
+def test_refusals_and_bodies_that_cannot_be_rendered_again_are_recorded_whole(serve_accounts, attributes):
+    send = serve_accounts(**attributes)
+    first = send("post")
     Account.objects.update(name="later")
-    retry = api()("post")
+    send = serve_accounts()  # This view would show the later name, if the record were compact.
+    retry = send("post")
     assert (retry.status_code, retry.content, retry["Idempotent-Replayed"]) == (
         first.status_code,
         first.content,
@@ -94,10 +102,11 @@ def test_refusals_and_bodies_that_cannot_be_rendered_again_are_recorded_whole(ap
     )
 
 
-def test_a_page_of_the_browsable_api_has_a_compact_record(api):
-    assert api()("post", accept="text/html").status_code == 201
+def test_a_page_of_the_browsable_api_has_a_compact_record(serve_accounts):
+    send = serve_accounts()
+    assert send("post", accept="text/html").status_code == 201
     assert IdempotencyKey.objects.get().response_body is None
-    assert api()("post", accept="text/html").json()["name"] == "new"
+    assert send("post", accept="text/html").json()["name"] == "new"
 
 
 def test_the_example_replays_a_renaming_with_the_present_name_and_tag(db):

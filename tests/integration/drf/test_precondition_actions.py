@@ -22,26 +22,11 @@ from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
 from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
-from tests.support.versioned import make_model, serializer_of, serve_model
+from tests.support.versioned import action_that, make_model, save, serializer_of, serve_model
 
 from .test_precondition_models import replicated
 
 __all__ = ["committed", "make_model", "own_flush", "replicated", "serve_model"]
-
-
-def save(view, order):
-    order.save()
-
-
-def action_that(change=save, **options):
-    @action(detail=True, methods=["post"], **options)
-    def ship(view, request, pk):
-        order = view.get_object()
-        order.note = "shipped"
-        result = change(view, order)
-        return result if isinstance(result, Response) else Response(view.get_serializer(order).data)
-
-    return ship
 
 
 @pytest.fixture

@@ -23,9 +23,9 @@ from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.integration.recovery.test_properties import run_and_kill
 from tests.support.advisory_locks import run_together
 from tests.support.order_programs import Action, Payment, Shop
-from tests.support.versioned import concurrency_fields, make_model, serve_model
+from tests.support.versioned import action_that, concurrency_fields, make_model, serve_model
 
-from .test_precondition_actions import action_that, model
+from .test_precondition_actions import model
 
 __all__ = ["committed", "make_model", "model", "own_flush", "serve_model"]
 

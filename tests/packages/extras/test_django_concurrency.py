@@ -8,9 +8,8 @@ from concurrency.exceptions import RecordModifiedError
 from django.apps.registry import Apps
 from django.db import connection
 
-from tests.integration.drf.test_precondition_actions import action_that
 from tests.support.recipes import run_recipe
-from tests.support.versioned import assert_each_tag_passes_once, make_model, serve_model
+from tests.support.versioned import action_that, assert_each_tag_passes_once, make_model, serve_model
 
 __all__ = ["make_model", "serve_model"]
 
