@@ -54,6 +54,7 @@ from ..transactions.errors import (
 from ..transactions.guards import ConnectionGuards
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
+from . import renewal
 from .failures import TransactionHealth
 
 logger = logging.getLogger("django_idempotency")
@@ -133,6 +134,8 @@ class Claim:
     silence_limit: SilenceLimit | None = None
     """The idle timeout that this claim has set on its transaction, if any."""
 
+    _renewal: renewal.Renewal | None = None
+
     def __init__(
         self,
         store: Store,
@@ -187,12 +190,6 @@ class Claim:
     def before_rendering(self) -> None:
         """Repair a broken transaction, because rendering the response may query the database."""
 
-    def stop_renewal(self) -> None:
-        """Stop renewing the lease, before the owner writes to the same row."""
-
-    def end_lease_later(self) -> None:
-        """End the lease in the background once the database is back, so that a retry need not wait for all of it."""
-
     def release(self) -> bool:
         """Roll back and release the key. Return ``False`` if this claim does not own it any more."""
         raise NotImplementedError
@@ -206,6 +203,36 @@ class Claim:
 
     def _abandon(self, error: BaseException | None) -> None:
         raise NotImplementedError
+
+    # A claim that commits before its effect has a lease to renew. An ATOMIC claim never starts a renewal.
+
+    def start_renewal(self) -> None:
+        """Renew the lease in the background, until ``stop_renewal``."""
+        # Inside a TestCase, the claim is not committed, so the renewal would not see it.
+        if not connections[self.store.alias].in_atomic_block:
+            self._renew(backend_pid=None)
+
+    def _renew(self, backend_pid: int | None) -> None:
+        if self.store.renews_leases:
+            row = self.row
+            self._renewal = renewal.start(self.store.alias, row.id, row.owner_token, row.lease, backend_pid)
+
+    def watch_transaction(self) -> None:
+        """Set an idle timeout on the open transaction, and keep renewing the lease while the transaction is open."""
+        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
+        backend_pid = self.store.watch_transaction(self.silence_limit.seconds)
+        if self._renewal is not None:
+            self._renewal.backend_pid = backend_pid
+
+    def stop_renewal(self) -> None:
+        """Stop renewing the lease, before the owner writes to the same row."""
+        if self._renewal is not None:
+            self._renewal.stop()
+
+    def end_lease_later(self) -> None:
+        """End the lease in the background once the database is back, so that a retry need not wait for all of it."""
+        if self._renewal is not None:
+            renewal.end_later(self.store.alias, self.row.id, self.row.owner_token)
 
     # All modes share these.
 

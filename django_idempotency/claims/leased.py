@@ -6,12 +6,10 @@ Effect and seal follow in a second transaction. The seal fails if another attemp
 from __future__ import annotations
 
 import logging
-from typing import NoReturn
 
 from django.db import Error as DatabaseFailure, connections
 
 from ..core.errors import BrokenTransaction, StoreUnavailable
-from ..core.progress import Progress
 from ..core.states import ClaimAnswer, Verdict
 from ..core.wording import spell_duration
 from ..internals.django import db
@@ -25,85 +23,15 @@ from .transactional import TransactionalClaim
 logger = logging.getLogger("django_idempotency")
 
 
-class CommittedClaim(Claim):
-    """A claim that commits before its effect, so that its lease has to be renewed."""
+class LeasedClaim(TransactionalClaim):
+    _has_begun_with_claim = False
+    """Whether the handler's transaction began in the same round trip as the claim."""
 
-    progress: Progress | None = None
-    """The committed steps of the operation. None before its first phase or call, and for a claim without one."""
-
-    _renewal: renewal.Renewal | None = None
-
-    def try_claim(self) -> ClaimAnswer:
-        self._end_transactions()
-        return self.store.claim_committed(self.row)
-
-    def _end_transactions(self) -> None:
-        if self.transactions.find_broken():
-            self._refuse_broken_outer_transaction()
-        self.transactions.commit()
-        refuse_outer_block(self.connection)
-
-    def _refuse_broken_outer_transaction(self) -> NoReturn:
-        """Fail the request: writes made before the view, such as the use of a one-time code, cannot commit."""
-        used = [block.connection for block in self.transactions.blocks.values()]
-        if any(db.was_closed(each) or has_lost_connection(each) for each in used):
-            raise StoreUnavailable("the connection was lost")
-        logger.error(
-            "%s: the transaction in front of the view can only roll back. If code there has caught a database error, "
-            "put that statement into an atomic() block of its own, and catch the error around the block.",
-            self.row.id,
-        )
-        raise BrokenTransaction
-
-    def start_renewal(self, backend_pid: int | None = None) -> None:
-        """Renew the lease in the background, until ``stop_renewal``.
-
-        :param backend_pid: the server process that runs the handler's transaction, if that has begun.
-        """
-        if self.store.renews_leases and self._is_committed():
-            row = self.row
-            self._renewal = renewal.start(self.store.alias, row.id, row.owner_token, row.lease, backend_pid)
-
-    def _is_committed(self) -> bool:
-        """Inside a TestCase it is not, so the renewal would not see the claim."""
-        return not connections[self.store.alias].in_atomic_block
-
-    def watch_transaction(self) -> None:
-        """Set an idle timeout on the open transaction, and keep renewing the lease while the transaction is open."""
-        self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
-        backend_pid = self.store.watch_transaction(self.silence_limit.seconds)
-        if self._renewal is not None:
-            self._renewal.backend_pid = backend_pid
-
-    def stop_renewal(self) -> None:
-        if self._renewal is not None:
-            self._renewal.stop()
-
-    def release(self) -> bool:
-        self.stop_renewal()
-        self.transactions.roll_back()
-        row = self.row
-        try:
-            return repeat_if_broken(connections[self.store.alias], lambda: self.store.release(row.id, row.owner_token))
-        except DatabaseFailure:
-            self.end_lease_later()  # first, because a log handler may need the database too
-            logger.exception(
-                "%s could not be released; its lease expires within %s.", row.id, spell_duration(row.lease)
-            )
-            return False
-
-    def end_lease_later(self) -> None:
-        is_calling = self.progress is not None and self.progress.open_call is not None
-        if self._renewal is not None and not is_calling:
-            renewal.start(self.store.alias, self.row.id, self.row.owner_token, lease=0)
-
-
-class LeasedClaim(CommittedClaim, TransactionalClaim):
     _backend_pid: int | None = None
-    """The server process of the handler's transaction, if that began in the same round trip as the claim."""
+    """The server process that runs that transaction."""
 
     def try_claim(self) -> ClaimAnswer:
-        self._end_transactions()
+        commit_before_claim(self)
         if self.store.can_claim_and_begin():
             answer = self._claim_and_begin()
             if answer:
@@ -117,21 +45,20 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
         self.silence_limit = SilenceLimit(renewal.longest_silence(self.row.lease))
         answer = self.store.claim_and_begin(self.row, silence=self.silence_limit.seconds)
         if answer.verdict is Verdict.CLAIMED:
+            self._has_begun_with_claim = True
             self._backend_pid = answer.backend_pid
         else:
             self.transactions.roll_back_keeping_connections()
         return None if answer.verdict is Verdict.WRONG_ISOLATION else answer
 
     def begin(self) -> None:
-        self.start_renewal(self._backend_pid)
-        if self._backend_pid is not None:
+        if self._has_begun_with_claim:
+            self._renew(self._backend_pid)
             self.transactions.reopen()
         else:
+            self.start_renewal()
             self._reopen()
         super().begin()
-
-    def _is_committed(self) -> bool:
-        return self._backend_pid is not None or super()._is_committed()
 
     def _reopen(self) -> None:
         try:
@@ -146,3 +73,38 @@ class LeasedClaim(CommittedClaim, TransactionalClaim):
     def undo_writes(self) -> None:
         self.transactions.roll_back()
         self._reopen()
+
+    def release(self) -> bool:
+        return release_committed(self)
+
+
+# A PHASED claim also commits first, and uses these two functions too.
+
+
+def commit_before_claim(claim: Claim) -> None:
+    """Commit what was written before the view, such as the use of a one-time code. Fail the request if it cannot."""
+    if claim.transactions.find_broken():
+        used = [block.connection for block in claim.transactions.blocks.values()]
+        if any(db.was_closed(each) or has_lost_connection(each) for each in used):
+            raise StoreUnavailable("the connection was lost")
+        logger.error(
+            "%s: the transaction in front of the view can only roll back. If code there has caught a database error, "
+            "put that statement into an atomic() block of its own, and catch the error around the block.",
+            claim.row.id,
+        )
+        raise BrokenTransaction
+    claim.transactions.commit()
+    refuse_outer_block(claim.connection)
+
+
+def release_committed(claim: Claim) -> bool:
+    """Roll back, and delete the claim. Return ``False`` if it has another owner, or the database does not answer."""
+    claim.stop_renewal()
+    claim.transactions.roll_back()
+    store, row = claim.store, claim.row
+    try:
+        return repeat_if_broken(connections[store.alias], lambda: store.release(row.id, row.owner_token))
+    except DatabaseFailure:
+        claim.end_lease_later()  # first, because a log handler may need the database too
+        logger.exception("%s could not be released; its lease expires within %s.", row.id, spell_duration(row.lease))
+        return False

@@ -17,8 +17,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import autodiscover_modules
 
 from ..awaiting import awaited
-from ..claims.claim import HandlerResult, is_rolled_back
-from ..claims.leased import CommittedClaim
+from ..claims.claim import Claim, HandlerResult, is_rolled_back
+from ..claims.leased import commit_before_claim, release_committed
 from ..core.causes import Reason
 from ..core.contexts import contextmanager
 from ..core.errors import (
@@ -35,7 +35,7 @@ from ..core.outcome_rules import Decision, declared_status
 from ..core.policy import MOST_CUT_OFF_RUNS
 from ..core.progress import Progress, Step
 from ..core.request_outcomes import RequestOutcome
-from ..core.states import Record, RecordedResponse, State
+from ..core.states import ClaimAnswer, Record, RecordedResponse, State
 from ..core.wording import spell_duration
 from ..failpoints import hit_failpoint
 from ..internals.django import db
@@ -78,11 +78,14 @@ def _was_replaced(driver: object, connection: BaseDatabaseWrapper) -> bool:
     return driver is not None and driver is not connection.connection
 
 
-class PhasedClaim(CommittedClaim):
+class PhasedClaim(Claim):
     """A claim that an operation advances and seals, in one transaction for each step.
 
     The view runs outside these transactions. Its own writes commit at once.
     """
+
+    progress: Progress | None = None
+    """The committed steps of the operation. None before its first phase or call."""
 
     doubt: LoggableError | None = None
     """Why the outcome of the last call is unknown, if it is."""
@@ -114,6 +117,18 @@ class PhasedClaim(CommittedClaim):
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
         self._other_databases = OtherDatabases(self.store.alias)
+
+    def try_claim(self) -> ClaimAnswer:
+        commit_before_claim(self)
+        return self.store.claim_committed(self.row)
+
+    def release(self) -> bool:
+        return release_committed(self)
+
+    def end_lease_later(self) -> None:
+        is_calling = self.progress is not None and self.progress.open_call is not None
+        if not is_calling:
+            super().end_lease_later()
 
     def require_resumable(self, record: Record) -> None:
         """:raises Held: for example, because a call would be sent again and could have a second effect."""
