@@ -4,11 +4,14 @@ The package chooses by the age of a session, which in tests depends on their ord
 """
 
 import os
+from contextlib import contextmanager
+from pathlib import Path
 from unittest.mock import patch
 
 from django_idempotency.storage.new_connections import NewConnectionStore
 
 VARIABLE = "IDEMPOTENCY_TEST_PATH"
+SWITCH = "IDEMPOTENCY_TEST_PATH_FILE"
 PATHS = ("functions", "plain")
 
 _CHOICES = {"functions": lambda *_: False, "plain": lambda *_: True, "automatic": NewConnectionStore._is_new}
@@ -29,3 +32,34 @@ def on(*paths):
     import pytest  # Servers import this module too.
 
     return pytest.mark.parametrize("claim_path", paths, indirect=True)
+
+
+def on_both():
+    return on(*PATHS)
+
+
+class Switch:
+    """Changes the path of a running server, whose variable ``SWITCH`` names ``file``. A second server takes seconds."""
+
+    def __init__(self, file):
+        self.file = file
+        file.write_text(path_of_run(default="automatic"))
+
+    @contextmanager
+    def taking(self, path):
+        before = self.file.read_text()
+        self.file.write_text(path)
+        yield
+        self.file.write_text(before)
+
+
+def choose_in_server():
+    if SWITCH not in os.environ:
+        taking(path_of_run(default="automatic")).start()
+        return
+
+    def is_new(store, connection):
+        path = Path(os.environ[SWITCH]).read_text(encoding="ascii")
+        return _CHOICES[path](store, connection)
+
+    NewConnectionStore._is_new = is_new

@@ -14,4 +14,4 @@ IDEMPOTENCY = IDEMPOTENCY | {
 }
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="tests.support.charges_urls")
 
-claim_paths.taking(claim_paths.path_of_run(default="automatic")).start()
+claim_paths.choose_in_server()

@@ -11,30 +11,55 @@ pytestmark = pytest.mark.wide
 
 PAGE = (ROOT / "docs/explanation/architecture.md").read_text(encoding="utf-8")
 ARGUMENT = PAGE.split("\n## ")[1]
-MOST_LINES = 400
+STEPS = re.split(r"\n\d\. ", ARGUMENT)[1:]
 
 
 def count_lines(file, name):
+    """Count a function or a constant with its comments. An SQL function counts with its whole file."""
     source = (ROOT / "django_idempotency" / file).read_text(encoding="utf-8")
     if file.endswith(".sql"):
         assert f"FUNCTION {name}(" in source
         return len(source.splitlines())
-    (function,) = (node for node in ast.walk(ast.parse(source)) if getattr(node, "name", None) == name)
-    return function.end_lineno - function.lineno + 1
+    (found,) = (node for node in ast.walk(ast.parse(source)) if name_of(node) == name)
+    return found.end_lineno - found.lineno + 1
+
+
+def name_of(node):
+    if isinstance(node, ast.Assign):
+        return ast.unparse(node.targets[0])
+    return node.name if isinstance(node, ast.FunctionDef) else None
+
+
+def find_named_code():
+    """Read each "`one`, `two` and `three` in `file`", also across lines."""
+    text = " ".join(ARGUMENT.split())
+    for names, file in re.findall(r"((?:`\w+`(?:, | and )?)+) in `([\w/]+\.(?:py|sql))`", text):
+        for name in re.findall(r"\w+(?=`)", names):
+            yield file, name
 
 
 def test_the_functions_that_make_a_request_act_once_exist_and_stay_short_enough_to_audit():
-    functions = set()
-    for names, file in re.findall(r"(`.+?`) in `([\w/]+\.(?:py|sql))`", ARGUMENT):
-        functions.update((file, name) for name in re.findall(r"`(\w+)`", names))
+    """This counts the Python and the SQL that the page names, for both paths.
+
+    It leaves out what that code calls, the adapters for plain views and Django Ninja, and the other databases.
+    ``scenarios/test_acts_once.py`` counts the functions that a request really enters.
+    """
+    functions = set(find_named_code())
     assert ("claims/transactional.py", "_seal_and_commit") in functions
-    assert sum(count_lines(*function) for function in functions) < MOST_LINES
+    assert ("storage/new_connections.py", "_SEARCH_AGAIN") in functions
+    (most_lines,) = re.findall(r"named code has under (\d+) lines", ARGUMENT)
+    assert sum(count_lines(*function) for function in functions) < int(most_lines)
 
 
-def test_each_step_of_the_argument_names_a_test_that_exists():
-    steps = re.split(r"\n\d\. ", ARGUMENT)[1:]
+def test_each_step_of_the_argument_names_the_code_of_both_paths():
+    for step in STEPS:
+        assert "- Both paths: " in step or ("- Functions: " in step and "- Plain: " in step), step
+
+
+def test_each_step_of_the_argument_names_a_test_that_exists_and_runs_on_both_paths():
     tests = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
-    assert steps
-    for step in steps:
+    assert STEPS
+    for step in STEPS:
         (name,) = re.findall(r"`(test_\w+)`", step)
         assert f"def {name}(" in tests
+        assert re.search(rf"@(both|claim_paths\.on_both\(\))\s+def {name}\(", tests), name

@@ -9,6 +9,7 @@ from itertools import product
 import pytest
 
 from example_project.payments import services
+from tests.support import claim_paths
 from tests.support.calls import ask
 from tests.support.leases import let_leases_lapse, states
 from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
@@ -40,6 +41,7 @@ def with_another_amount(request):
 
 
 @OWNED
+@claim_paths.on_both()
 def test_atomic_a_duplicate_waits_until_the_first_has_committed(pausing, crowd, payer, point):
     request = payer.charge(ATOMIC)
     with pausing.armed(point) as pause:
@@ -72,6 +74,7 @@ def test_leased_a_duplicate_is_told_at_once(pausing, crowd, payer, point):
     assert effects(request) == 1
 
 
+@claim_paths.on_both()
 def test_atomic_a_duplicate_waits_no_longer_than_max_wait(pausing, crowd, payer, configure):
     """Until the first request has committed nobody can see its body, so one with another body hears the same."""
     configure(MAX_WAIT=timedelta(seconds=0.1))

@@ -7,11 +7,13 @@ from django.db import connections
 
 from django_idempotency.core.states import Verdict
 from django_idempotency.retention.partitions import read_intervals
+from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 
 
 @pytest.mark.parametrize("owner_expires", [-60.0, 60.0], ids=["owner before", "owner after"])
+@claim_paths.on_both()
 def test_a_duplicate_on_the_other_side_of_midnight_finds_the_answer(shared_lab, owner_expires):
     """What is sealed a minute before midnight expires in another partition than what would be sealed a minute after."""
     owner, rival = Keys(shared_lab.session()), Keys(shared_lab.session())

@@ -14,6 +14,7 @@ import pytest
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
 from example_project.demo.faultproxy import Fault, FaultProxy
+from tests.support import claim_paths
 from tests.support.calls import call
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
 from tests.support.leases import let_leases_lapse
@@ -45,8 +46,14 @@ def pauses(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def api(django_db_setup, shared_processor, kills, stops, pauses):
+def path_switch(tmp_path_factory):
+    return claim_paths.Switch(tmp_path_factory.mktemp("claims") / "path")
+
+
+@pytest.fixture(scope="module")
+def api(django_db_setup, shared_processor, kills, stops, pauses, path_switch):
     environment = {
+        claim_paths.SWITCH: str(path_switch.file),
         "IDEMPOTENCY_FAILPOINTS": ",".join(each.specification for each in (kills, stops, pauses)),
         # A lease is renewed when a third of it is over.
         "IDEMPOTENCY_LEASE": "3",
@@ -54,6 +61,13 @@ def api(django_db_setup, shared_processor, kills, stops, pauses):
         "PROCESSOR_URL": shared_processor.url,
     }
     with served(environment, workers=2, threads=DUPLICATES) as api:
+        yield api
+
+
+@pytest.fixture
+def api_on_path(api, path_switch, claim_path):
+    """During the test, the server takes only that path: the SQL functions, or plain statements."""
+    with path_switch.taking(claim_path):
         yield api
 
 
@@ -81,7 +95,9 @@ def test_twenty_duplicates_at_once_are_charged_once_and_get_one_response(api, pa
     assert effects(charge) == 1
 
 
-def test_a_worker_killed_between_effect_and_seal_leaves_no_effect_and_the_retry_has_one(api, payer, kills):
+@claim_paths.on_both()
+def test_a_worker_killed_between_effect_and_seal_leaves_no_effect_and_the_retry_has_one(api_on_path, payer, kills):
+    api = api_on_path
     charge = payer.charge(ATOMIC)
     with kills.armed("before_seal") as kill:
         assert call(api.address, charge, token=payer.token).lost

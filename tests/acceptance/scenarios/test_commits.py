@@ -24,6 +24,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.storage import postgres
 from example_project.payments.models import Transfer
+from tests.support import claim_paths
 from tests.support.crowds import Crowd
 from tests.support.waiting import eventually
 
@@ -379,6 +380,7 @@ class TestLostAnswers:
         assert (handler.entered, rows(), records("sealed")) == (2, 1, 1)
 
     @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="needs a second connection that writes")
+    @claim_paths.on_both()
     def test_a_lost_commit_is_not_mistaken_for_that_of_a_duplicate(self, site, cut_commit, monkeypatch):
         look_up, duplicates = Claim.find_own_record, []
 
