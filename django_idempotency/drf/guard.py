@@ -29,6 +29,7 @@ from ..http.plan import Plan
 from ..http.requests import has_key, read_method_overrides
 from ..internals.django.responses import post_render_callbacks
 from ..transactions.errors import is_connection_failure
+from .compact import with_compact_records
 from .custom_dispatch import refuse_loop, refuse_skipped_handler
 from .hooks import Hooks
 from .policies import actions_of, find_plan
@@ -218,8 +219,6 @@ class Guard(ViewReader):
         self._swapped_handler = name_if_swapped(self._view, request, method, handler)
         try:
             if plan.policy.compact:
-                from .compact import with_compact_records  # Only a project that uses them imports them.
-
                 plan = with_compact_records(plan, self._view)
             self._replacement = self.enter(plan)
         except Exception as error:

@@ -24,7 +24,7 @@ from django.db.models import Q, QuerySet
 from django.db.models.functions import Length
 
 from ..conf import current
-from ..core.keys import record_id
+from ..core.keys import as_id, record_id
 from ..core.scope import escape_principal
 from ..core.states import State
 from ..models import IdempotencyKey
@@ -37,7 +37,7 @@ from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
 from ..transactions.errors import sqlstate
 from ..transactions.state import time_limit
-from .pasted import as_id, tidy
+from .pasted import tidy
 
 _MOST_USERS = 20
 _CLAIMS_AT_ONCE = 1000
