@@ -15,7 +15,7 @@ import pickle, sys, django
 from django.conf import settings
 settings.configure(INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"])
 django.setup()
-import django_idempotency.functions, django_idempotency.operations
+import django_idempotency.drf, django_idempotency.functions, django_idempotency.operations
 
 errors = [Exception]
 for error in errors:

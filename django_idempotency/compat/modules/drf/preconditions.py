@@ -1,5 +1,6 @@
-"""The place of these in 0.6.0. Pickled errors name it."""
+"""The place of these up to 0.6.0. Pickled errors name it."""
 
+from django_idempotency.preconditions.etags import PreconditionFailed
 from django_idempotency.preconditions.mixin import PreconditionMixin, PreconditionRequired
 
-__all__ = ["PreconditionMixin", "PreconditionRequired"]
+__all__ = ["PreconditionFailed", "PreconditionMixin", "PreconditionRequired"]
