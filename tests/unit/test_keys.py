@@ -133,6 +133,7 @@ def test_every_printable_text_is_a_key_when_quoted(key):
     assert parse_key(quoted(key)) == key
 
 
+@pytest.mark.wide
 @given(
     st.one_of(
         st.text(max_size=300),

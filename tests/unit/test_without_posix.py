@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.wide
+
 from tests.support.releases import ROOT
 
 SCRIPT = """

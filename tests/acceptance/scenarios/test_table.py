@@ -66,13 +66,13 @@ def possible(scenarios, way):
             yield given
 
 
+EARLY_WAYS = {"viewset": (), "function": pytest.mark.wide}
+
+
 @pytest.mark.parametrize("part", TABLE)
 @pytest.mark.parametrize(
     "way",
-    [
-        pytest.param(way, id=name, marks=() if name in ("viewset", "function") else pytest.mark.full)
-        for name, way in WAYS.items()
-    ],
+    [pytest.param(way, id=name, marks=EARLY_WAYS.get(name, pytest.mark.full)) for name, way in WAYS.items()],
 )
 def test_what_is_committed(committed, site, case, way, part):
     for given in possible(TABLE[part], way):

@@ -128,7 +128,9 @@ def describe_exactly(body, rules):
 
 @pytest.mark.usefixtures("library")
 @pytest.mark.parametrize(("way", "is_strict"), [("mixin", True), ("decorator", False)])
-@pytest.mark.parametrize("count", [150, pytest.param(2_000, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize(
+    "count", [20, pytest.param(150, marks=pytest.mark.wide), pytest.param(2_000, marks=pytest.mark.thorough)]
+)
 def test_random_bodies_give_the_data_of_the_parser_and_the_exact_fingerprint(monkeypatch, way, is_strict, count):
     monkeypatch.setattr(JSONParser, "strict", is_strict)  # STRICT_JSON is read on import.
     site, chance, parses = Site(way=way), random.Random(count + is_strict), Counter()

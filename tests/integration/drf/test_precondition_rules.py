@@ -21,6 +21,8 @@ from tests.support.versioned import concurrency_fields, make_model
 
 __all__ = ["committed", "make_model", "own_flush"]
 
+pytestmark = pytest.mark.wide
+
 generated = settings(
     max_examples=int(os.environ.get("PROGRAMS", "20")),
     derandomize=True,

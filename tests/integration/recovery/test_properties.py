@@ -30,7 +30,14 @@ def run_and_kill(action, point, alias):
     os.waitpid(child, 0)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.full] * (n >= 16)) for n in range(120)])
+SEEDS = [
+    *range(6),
+    *(pytest.param(seed, marks=pytest.mark.wide) for seed in range(6, 16)),
+    *(pytest.param(seed, marks=pytest.mark.full) for seed in range(16, 120)),
+]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_a_payment_is_charged_at_most_once_and_ends_when_the_processor_can_tell(workshop, seed):
     chance = random.Random(seed)
     has_void = chance.random() < 0.3
