@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.wide
-
 from tests.support.releases import ROOT
+
+pytestmark = pytest.mark.wide
 
 SCRIPT = """
 import importlib, os, pkgutil, signal, sys
