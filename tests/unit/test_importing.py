@@ -52,7 +52,7 @@ from importlib import import_module
 from django.conf import settings
 
 for name in ['conf', 'retention', 'failpoints', 'signals', 'core.request_outcomes', 'storage',
-             'storage.transaction_state', 'storage.schema', 'apps']:
+             'transactions.state', 'storage.schema', 'apps']:
     import_module(f'django_idempotency.{name}')
     assert not settings.configured, f'{name} reads the settings'
     assert 'django_idempotency.models' not in sys.modules, f'{name} imports the models'

@@ -316,7 +316,7 @@ def test_the_schema_of_the_example_project_is_valid():
     command = [sys.executable, "-m", "django", "spectacular", "--validate"]
     settings = {"DJANGO_SETTINGS_MODULE": "tests.packages.extras.openapi_settings", "DATABASE_URL": "sqlite://:memory:"}
     done = subprocess.run(command, env=os.environ | settings, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stdout.count(f"name: {KEY}")) == (0, 8), done.stderr
+    assert (done.returncode, done.stdout.count(f"name: {KEY}")) == (0, 10), done.stderr
 
 
 class OwnHeaders(Schema):
