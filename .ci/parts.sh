@@ -52,10 +52,12 @@ part_thorough() {
 }
 
 # Claims and seals with plain statements, on Django 6.0. The other parts on PostgreSQL use the SQL functions.
+# The workers of the upgrade tests choose their path by themselves, so they would only repeat `thorough`.
 part_plain() {
     install_project
     install_python 3.14
-    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "${DATABASE_TESTS[@]}"
+    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "${DATABASE_TESTS[@]}" \
+        --ignore=tests/releases/upgrade
 }
 
 part_sqlite() {

@@ -16,7 +16,7 @@ from rest_framework.viewsets import ViewSet
 from django_idempotency import Decision, OutcomeRules
 from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_body, from_form
-from django_idempotency.signatures import StripeSignature
+from django_idempotency.signatures import GitHubSignature
 from django_idempotency.urls import protect
 
 seen = []
@@ -133,7 +133,7 @@ def kept_outage(request):
     return JsonResponse(create_row(), status=502)
 
 
-signature = StripeSignature("whsec_rehearsed")
+signature = GitHubSignature("rehearsed")
 
 
 @idempotent_view(key=from_body("id"), verify=signature)
