@@ -1,8 +1,12 @@
 # Each function `part_NAME` is a part of .ci/run, and a job on GitHub. It runs in a subshell of its own.
 # Tests on a server wait for locks and for other processes, so three processes (-n3) share two cores.
 
-# For the parts that differ from `thorough` mainly in their database. The unit tests need none.
-DATABASE_TESTS=(-q --tier=wide --ignore=tests/unit)
+# For the parts that differ from `thorough` mainly in their database. The unit tests and the pickles need none, and the
+# rehearsed project has its own.
+DATABASE_TESTS=(
+    -q --tier=wide --ignore=tests/unit
+    --ignore=tests/releases/upgrade/test_pickles.py --ignore=tests/integration/testing/test_rehearsal.py
+)
 
 # The README's test command, as it stands there.
 part_readme() {
