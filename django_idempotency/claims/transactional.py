@@ -37,7 +37,7 @@ from ..notices import warn_once
 from ..storage import store_for
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
-from ..transactions.errors import error_class, sqlstate
+from ..transactions.errors import error_class, is_in_broken_transaction
 from ..transactions.on_commit import has_new_hooks, run_dropped_hooks
 from ..transactions.state import has_lost_connection, is_begun, require_commit
 from .claim import Claim, HandlerResult, is_rolled_back
@@ -372,4 +372,4 @@ def _follows_failed_query(error: BaseException | None) -> bool:
     """Django refuses such a query after a failed write of the ORM, and PostgreSQL after any failure."""
     if isinstance(error, TransactionManagementError):
         return isinstance(error.__cause__, DatabaseFailure)
-    return isinstance(error, DatabaseFailure) and sqlstate(error) == "25P02"
+    return isinstance(error, DatabaseFailure) and is_in_broken_transaction(error)
