@@ -17,7 +17,7 @@ PACKAGE = "django_idempotency"
 
 TESTS = [
     "tests/integration/example",
-    "tests/crash/test_promise.py",
+    "tests/acceptance/crash/test_promise.py",
     # These test the example's PostgreSQL and its card processor, which do not use the package.
     "--ignore=tests/integration/example/test_postgres.py",
     "--ignore=tests/integration/example/test_processor.py",

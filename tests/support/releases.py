@@ -14,6 +14,7 @@ RELEASES = {
     "0.4.0": "c190d5583d631756bead94a7472c3748d0dae978",
     "0.5.0": "39ea996f69d178b752a97fda50aa05604686a0a3",
     "0.6.0": "eac8c6027cd59577aa127624bd9590cbca9b3dee",
+    "0.7.0": "8b3a0235399376d221bdfe5b2646a4087b728a53",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 
