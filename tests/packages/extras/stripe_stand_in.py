@@ -1,7 +1,13 @@
 """A stand-in for Stripe's API v1 on loopback, after its documentation: keys, lists, events, and faults on demand.
 
-The confirmation token chooses how a payment goes: "card", "declined", "3ds" or "sepa".
+The confirmation token chooses how a payment goes: "card", "declined", "3ds", "app" or "sepa".
 Only "acct_open" takes transfers.
+
+"app" is a method such as MB WAY, which the customer approves on a phone, without the client secret. See
+https://docs.stripe.com/payments/mb-way/accept-a-payment.
+
+Assumed, and not found in Stripe's documentation: a cancellation and a confirmation cannot both succeed, a cancellation
+ends an approval that is pending in an app, and the name of that approval in ``next_action``.
 """
 
 import json
@@ -10,7 +16,7 @@ import time
 from contextlib import suppress
 from copy import deepcopy
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from threading import Thread
+from threading import RLock, Thread
 from urllib.parse import parse_qsl, urlsplit
 from uuid import uuid4
 
@@ -23,7 +29,13 @@ THIN_EVENT = {
     "type": "v2.core.event_destination.ping",
     "created": "2026-01-01T00:00:00Z",
 }
-FIRST_STATUS = {"card": "succeeded", "declined": "payment_failed", "3ds": "requires_action", "sepa": "processing"}
+FIRST_STATUS = {
+    "card": "succeeded",
+    "declined": "payment_failed",
+    "3ds": "requires_action",
+    "app": "requires_action",
+    "sepa": "processing",
+}
 
 
 def error(status, code=None, type="invalid_request_error", **more):
@@ -34,6 +46,7 @@ class StandIn(ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
+        self.lock = RLock()
         self.reset()
 
     def __enter__(self):
@@ -48,7 +61,8 @@ class StandIn(ThreadingHTTPServer):
         self.objects, self.saved, self.events, self.posts = {}, {}, [], []
         self.faults = {}
         """What happens to the next POSTs for each kind of object: a response in front of the keys, or "lost request",
-        "lost answer", "saved 500" or "saved 500 without effect"."""
+        "lost answer", "saved 500" or "saved 500 without effect". Under "retrieve", the responses to the next GETs
+        of an object."""
         self.before_answer = lambda: None
         self.clock_offset = 0
         self.gets = []
@@ -67,6 +81,8 @@ class StandIn(ThreadingHTTPServer):
         found.update(fields)
         head = {"id": f"evt_{uuid4().hex}", "object": "event", "type": f"{found['object']}.{event}", "livemode": False}
         head |= {"created": int(time.time()) + self.clock_offset, "request": {"idempotency_key": self.request_key}}
+        if found["object"] == "dispute":  # The SDK's list of events has them below "charge".
+            head["type"] = f"charge.dispute.{event}"
         self.events.append(head | {"account": found["account"], "data": {"object": deepcopy(found)}})
 
     def add(self, kind, params, **fields):
@@ -81,13 +97,32 @@ class StandIn(ThreadingHTTPServer):
         return found
 
     def advance(self, intent, status):
+        intent["next_action"] = None
         if status == "payment_failed":
             self.change(intent, status, status="requires_payment_method", last_payment_error=DECLINE)
         elif status == "requires_capture":
             self.change(intent, "amount_capturable_updated", status=status, last_payment_error=None)
         else:
             charge = self.add("charge", intent)["id"] if status == "succeeded" else None
+            intent["amount_received"] = intent["amount"] if charge else 0
             self.change(intent, status, status=status, latest_charge=charge, last_payment_error=None)
+
+    def confirm(self, intent, token):
+        """Confirm an intent with this payment method, as the server or a browser with its secret does."""
+        self.advance(intent, FIRST_STATUS[token])
+        if token == "app":
+            intent["next_action"] = {"type": "mb_way_await_authorization"}
+
+    def list_approvals(self):
+        """Return the intents that a customer can approve in an app."""
+        return self.all("payment_intent", next_action={"type": "mb_way_await_authorization"})
+
+    def dispute(self, intent, status="lost"):
+        """Take a payment back. The intent stays "succeeded": the SDK has no status for this, but a ``Dispute``."""
+        dispute = self.add("dispute", {"amount": intent["amount"], "metadata": {}}, status=status)
+        self.events.pop()
+        self.change(dispute, "created", payment_intent=intent["id"], charge=intent["latest_charge"])
+        return dispute
 
     def post(self, kind, params, key):
         """Return status, body and further headers, or None for no response."""
@@ -100,9 +135,10 @@ class StandIn(ThreadingHTTPServer):
             return fault
         if fault == "lost request":
             return None
-        self.request_key = key
-        response = self._execute_once(kind, params, (params["account"], key), fault)
-        self.request_key = None
+        with self.lock:
+            self.request_key = key
+            response = self._execute_once(kind, params, (params["account"], key), fault)
+            self.request_key = None
         self.before_answer()
         return None if fault == "lost answer" else response
 
@@ -121,32 +157,41 @@ class StandIn(ThreadingHTTPServer):
         return response
 
     def create_payment_intent(self, params):
-        status = FIRST_STATUS.get(params.get("confirmation_token"))
-        if params.get("confirm") and status is None:
+        token = params.get("confirmation_token")
+        if params.get("confirm") and token not in FIRST_STATUS:
             return error(400, "resource_missing", param="confirmation_token")
-        if status == "processing" and params.get("excluded_payment_method_types[0]") == "sepa_debit":
+        if token == "sepa" and params.get("excluded_payment_method_types[0]") == "sepa_debit":
             return error(400, param="confirmation_token")
-        if status == "succeeded" and params.get("capture_method") == "manual":
-            status = "requires_capture"
-        intent = self.add("payment_intent", params, status="requires_payment_method")
+        intent = self.add("payment_intent", params, status="requires_payment_method", last_payment_error=None)
         intent["client_secret"] = f"{intent['id']}_secret"
-        if params.get("confirm"):
-            self.advance(intent, status)
-        return error(402, **DECLINE, payment_intent=intent) if status == "payment_failed" else (200, intent)
+        if not params.get("confirm"):
+            return 200, intent
+        # Assumed from the SDK's error code: without the customer, a bank that wants 3-D Secure declines.
+        if token == "3ds" and params.get("off_session"):
+            self.advance(intent, "payment_failed")
+            return error(402, "authentication_required", "card_error", payment_intent=intent)
+        if token == "card" and params.get("capture_method") == "manual":
+            self.advance(intent, "requires_capture")
+        else:
+            self.confirm(intent, token)
+        return error(402, **DECLINE, payment_intent=intent) if token == "declined" else (200, intent)
 
     def create_capture(self, params):
         self.advance(self.objects[params["id"]], "succeeded")
         return 200, self.objects[params["id"]]
 
     def create_cancel(self, params):
-        if self.objects[params["id"]]["status"] in ("succeeded", "canceled"):
+        # The SDK's docstring of `cancel` allows "processing" only "in rare cases".
+        if self.objects[params["id"]]["status"] in ("succeeded", "canceled", "processing"):
             return error(400, "payment_intent_unexpected_state")
         self.advance(self.objects[params["id"]], "canceled")
         return 200, self.objects[params["id"]]
 
     def create_refund(self, params):
         intent = self.objects[params["payment_intent"]]
-        left = intent["amount"] - sum(each["amount"] for each in self.all("refund", payment_intent=intent["id"]))
+        # Assumed: the amount of a failed refund can be refunded again.
+        refunds = [each for each in self.all("refund", payment_intent=intent["id"]) if each["status"] != "failed"]
+        left = intent["amount"] - sum(each["amount"] for each in refunds)
         amount = params.get("amount", left)
         if intent["status"] != "succeeded" or not 0 < amount <= left:
             return error(400, "amount_too_large")
@@ -184,19 +229,22 @@ class StandIn(ThreadingHTTPServer):
         if kind == "payment_intents/search":
             return self.search_error or self.search(params)
         filters = {name: params[name] for name in ("account", "payment_intent", "destination") if name in params}
-        period = range(int(params["created[gte]"]), int(params.get("created[lt]", 2**40)))
+        period = range(int(params.get("created[gte]", 0)), int(params.get("created[lt]", 2**40)))
         found = [each for each in reversed(self.all(kind, **filters)) if each["created"] in period]
         if "starting_after" in params:
             found = found[found.index(self.objects[params["starting_after"]]) + 1 :]
-        limit = int(params["limit"])
+        limit = int(params.get("limit", 10))  # The default is from the SDK's docstring.
         return 200, {"object": "list", "url": f"/v1/{kind}s", "data": found[:limit], "has_more": len(found) > limit}
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        if self.name in self.server.objects:
+        is_retrieval = self.name in self.server.objects
+        if is_retrieval and self.server.faults.get("retrieve"):
+            self.respond(*self.server.faults["retrieve"].pop(0))
+        elif is_retrieval:
             self.respond(200, self.server.objects[self.name])
-        elif self.path.startswith("/v1/subscriptions/"):
+        elif re.match(r"/v1/(subscriptions|payment_intents|refunds|checkout/sessions)/(?!search)", self.path):
             self.respond(*error(404, "resource_missing"))
         else:
             self.respond(*self.server.list(*self.read(urlsplit(self.path).query)))

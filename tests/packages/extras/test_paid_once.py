@@ -1,6 +1,6 @@
-"""An order has at most one charge that stands, under any keys, and an order that was not paid can still be paid.
+"""Money moves at most once for one purpose, what did not move can be tried again, and nothing stays open.
 
-A generated customer plays against each recipe. VISITS=200 plays more of them.
+A generated visitor plays against each recipe. VISITS=200 plays more of them.
 """
 
 import os
@@ -12,19 +12,18 @@ from django.db import connection
 from django_idempotency.claims import claiming
 from tests.support.bank import Bank
 from tests.support.commits import delete_everything
-from tests.support.releases import RELEASES
 
 from .bookshop_fixtures import shop
-from .paying import shops
-from .paying.customer import PaidTwice, Visit
+from .paying import MODULES
+from .paying.project import Project
 
 __all__ = ["shop"]
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
 
 SEEDS = range(int(os.environ.get("VISITS", "15")))
-RECIPES_OF_0_6_0 = [shops.readme, shops.any_processor, shops.form, shops.stripe, shops.stripe_checkout]
-RECIPES = [*RECIPES_OF_0_6_0, shops.any_processor_with_void, shops.tutorial, shops.example_project]
+RECIPES = [recipe for module in MODULES for recipe in module.RECIPES]
+FAILING = [case for module in MODULES for case in module.FAILING]
 
 
 @pytest.fixture
@@ -33,32 +32,38 @@ def project(shop, settings, monkeypatch):
     monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)
     monkeypatch.setattr(claiming, "sleep", lambda seconds: time.sleep(0.03))
     with Bank() as processor:
-        project = shops.Project(settings, monkeypatch, processor, shop.stripe)
+        project = Project(settings, monkeypatch, processor, shop.stripe)
         with project.client:
             yield project
 
 
+def play(shop, seed):
+    print(f"--- seed {seed}")
+    delete_everything()  # The periodic jobs would ask for the payments of earlier visits, which the bank has forgotten.
+    visit = shop.receive(seed)
+    visit.play()
+    return visit
+
+
 @pytest.mark.parametrize("recipe", RECIPES)
-def test_an_order_is_paid_once_whatever_its_customer_presses(project, recipe):
+def test_money_moves_once_whatever_a_visitor_presses(project, recipe):
     shop = recipe(project)
     for seed in SEEDS:
-        print(f"--- seed {seed}")
-        visit = Visit(shop, seed)
-        visit.play()
-        visit.check_the_end()
+        play(shop, seed).check_the_end()
 
 
-@pytest.mark.parametrize("recipe", RECIPES_OF_0_6_0)
-def test_the_same_customers_pay_twice_with_the_recipes_of_0_6_0(project, recipe):
-    project.release = RELEASES["0.6.0"]
+@pytest.mark.parametrize(("recipe", "release", "failure"), FAILING)
+def test_the_same_visitors_find_the_fault_in_a_recipe_of_an_earlier_release(project, recipe, release, failure):
+    project.release = release
     shop = recipe(project)
 
-    def play():
+    def play_all():
         for seed in SEEDS:
-            visit = Visit(shop, seed)
-            visit.play()
-            visit.confirm_in_every_tab()  # The other checks of the end need an order, which these recipes lack.
-            delete_everything()
+            visit = play(shop, seed)
+            if release == "0.6.0":  # The other checks of the end need an order, which its recipes lack.
+                visit.confirm_everywhere()
+            else:
+                visit.check_the_end()
 
-    with pytest.raises(PaidTwice):
-        play()
+    with pytest.raises(failure):
+        play_all()

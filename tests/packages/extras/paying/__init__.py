@@ -1,1 +1,12 @@
-"""A customer, the shops of the recipes and their banks, for the generated test that an order is paid once."""
+"""The generated test that money moves once: visitors, the shops of the recipes, and their banks.
+
+Each module in ``MODULES`` has three names:
+
+- ``RECIPES``: functions that take a ``Project`` and return a ``Shop``.
+- ``FAILING``: the recipes of earlier releases, each with its release and the error that a visit must raise.
+- ``PLAYED``: the page and the name of each operation of the manual that these recipes run.
+"""
+
+from . import bookshop, invoices, marketplace, processors, storefront
+
+MODULES = [bookshop, invoices, marketplace, processors, storefront]

@@ -1,0 +1,2 @@
+RECIPES = FAILING = []
+PLAYED = set()
