@@ -4,34 +4,67 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from datetime import timedelta
+
+from django.utils import timezone
 
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer
 
-from .models import Subscription
+from .models import CardPayment, Subscription
 from .operations import card_payment
+from .serializers import CardPaymentSerializer
 
 logger = logging.getLogger(__name__)
 
-# No client sends a key here, so the key is the reference, which names the subscription and the month.
+PAUSE_AFTER_DECLINE = timedelta(days=1)
+
+# No client sends a key here, so the key is the reference, which names the subscription, the month and the attempt.
 pay_once = once(key="{reference}", name="payments.billing")(card_payment)
 
 
 def bill(month: str) -> Iterator[tuple[Subscription, Answer | Exception]]:
     """Charge each active subscription, and yield it with its answer or error. A second run charges nobody twice.
 
+    A run tries a declined subscription again once ``PAUSE_AFTER_DECLINE`` has passed.
+
     :param month: such as ``2026-12``.
     """
     for subscription in Subscription.objects.filter(active=True).select_related("account"):
         try:
-            answer = pay_once(
-                account=str(subscription.account_id),
-                amount=subscription.amount,
-                reference=f"subscription {subscription.pk}, {month}",
-                card=subscription.card,
-            )
-            yield subscription, answer
+            yield subscription, _bill_subscription(subscription, month)
         except Exception as error:
             # One payment that fails, or whose outcome is unknown, must not stop the others.
             logger.exception("%s is not billed for %s.", subscription, month)
             yield subscription, error
+
+
+def _bill_subscription(subscription: Subscription, month: str) -> Answer:
+    """Begin or continue the month's next attempt, if one is due.
+
+    The month's payments decide that. A key alone would replay a decline, and would forget a payment when it expires.
+    """
+    reference = f"subscription {subscription.pk}, {month}"
+    payments = CardPayment.objects.filter(account=subscription.account, reference__startswith=reference)
+    attempts = list(payments.order_by("created_at"))
+
+    for payment in attempts:
+        if payment.status == CardPayment.Status.AUTHORISED:
+            return _repeat_answer(payment, status=201)
+
+    if attempts:
+        latest = attempts[-1]
+        if latest.settled_at is None:
+            reference = latest.reference  # Its outcome is unknown, so only its own key may go on.
+        elif latest.settled_at > timezone.now() - PAUSE_AFTER_DECLINE:
+            return _repeat_answer(latest, status=402)
+        else:
+            # Simultaneous runs count the same attempts, so they share this key.
+            reference = f"{reference}, attempt {len(attempts) + 1}"
+
+    account = str(subscription.account_id)
+    return pay_once(account=account, amount=subscription.amount, reference=reference, card=subscription.card)
+
+
+def _repeat_answer(payment: CardPayment, *, status: int) -> Answer:
+    return Answer(status=status, data=CardPaymentSerializer(payment).data, replayed=True)

@@ -184,12 +184,13 @@ class Order(models.Model):
         """An attempt may have charged the card, so no other may begin."""
         PAID = "paid"
 
-    # The processor gets the id as its reference. A restored database could give out a serial number again.
+    # A processor may get the id as a reference. A restored database could give out a serial number again.
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=10, choices=Status, default=Status.OPEN)
     attempt = models.CharField(max_length=36, blank=True, help_text="The latest attempt to pay it.")
+    attempted_at = models.DateTimeField(null=True, blank=True, help_text="When the latest attempt began.")
     charge = models.CharField(max_length=255, blank=True, help_text="The processor's id of its payment.")
 
     def __str__(self) -> str:

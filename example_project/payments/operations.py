@@ -6,8 +6,8 @@ again.
 
 Copy ``pay_order`` for a checkout. It charges once for each order, even if a reload of the page sends a new key.
 
-Copy ``card_payment`` only where a new key means a new payment, as for a top-up or a month of a subscription. It has no
-order, and charges once for each key.
+Copy ``card_payment`` only where a new key means a new payment, as for a top-up. It has no order, and charges once for
+each key, for as long as that key is kept. ``billing`` adds what a month of a subscription needs.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def _read_outcome(charges: list[dict[str, Any]]) -> Happened | DidNotHappen | Un
             return Happened(charge)
 
     latest = charges[-1]
-    if latest["status"] == "declined":
+    if latest["status"] in ("declined", "voided"):  # Either way, the customer has the money.
         return Happened(latest, declined=True)
     return Unknown(f"the processor has the charge as {latest['status']}")
 
@@ -188,5 +188,6 @@ def _record_success(payment_id: str, charge: dict[str, Any]) -> dict[str, Any]:
 
 def _record_decline(payment_id: str, charge: dict[str, Any]) -> dict[str, Any]:
     """Undo the reservation, and return the body of the response."""
-    payment = cards.cancel(payment_id, charge, CardPayment.Status.DECLINED)
+    is_voided = charge.get("status") == "voided"
+    payment = cards.cancel(payment_id, charge, CardPayment.Status.VOIDED if is_voided else CardPayment.Status.DECLINED)
     return CardPaymentSerializer(payment).data

@@ -6,6 +6,7 @@ A customer who reloads the page sends a new key, so the order itself must allow 
 from __future__ import annotations
 
 from django.db import transaction
+from django.utils import timezone
 
 from . import ledger
 from .models import Account, Order, Transfer
@@ -15,7 +16,7 @@ def begin(order_id: str, attempt: str) -> int | None:
     """Return the amount to charge, or None if the order is paid or being paid."""
     # One conditional UPDATE, which only one of several simultaneous requests can win.
     open_order = Order.objects.filter(pk=order_id, status=Order.Status.OPEN)
-    has_begun = open_order.update(status=Order.Status.PAYING, attempt=attempt)
+    has_begun = open_order.update(status=Order.Status.PAYING, attempt=attempt, attempted_at=timezone.now())
     return Order.objects.get(pk=order_id).amount if has_begun else None
 
 

@@ -1,6 +1,7 @@
 """A card processor on loopback that takes keys, and finds and cancels payments by their reference.
 
 A token that begins with "declined" fails, and one that begins with "slow" stays pending. Any other pays.
+It is the imaginary processor of the guide, so all its behaviour is assumed.
 """
 
 import json
@@ -73,6 +74,10 @@ class Bank(ThreadingHTTPServer):
             payment["status"] = self.failed
         return 200, {}
 
+    def retrieve(self, payment_id):
+        found = [payment for payment in self.payments if payment["id"] == payment_id]
+        return (200, found[0]) if found else (404, {})
+
     def search(self, query):
         if self.search_is_down:
             return 500, []
@@ -83,8 +88,12 @@ class Bank(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
+        url = urlsplit(self.path)
         with self.server.lock:
-            self.respond(*self.server.search(dict(parse_qsl(urlsplit(self.path).query))))
+            if url.path.startswith("/payments/"):
+                self.respond(*self.server.retrieve(url.path.split("/")[2]))
+            else:
+                self.respond(*self.server.search(dict(parse_qsl(url.query))))
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -7,7 +7,7 @@ from django.http import HttpResponse, JsonResponse
 from django.urls import path, re_path
 from django.views.decorators.clickjacking import xframe_options_exempt
 
-from example_project.marketplace.models import Order
+from example_project.payments.models import Order
 
 from .form_shop import Processor, run_in_shop
 
@@ -35,8 +35,8 @@ def take_requests(request):
 
 
 urlpatterns = [
-    path("orders/<int:pk>/", show_order),
-    path("orders/<int:pk>/pay/", run_in_shop("def pay(", processor).pay),
+    path("orders/<uuid:pk>/", show_order),
+    path("orders/<uuid:pk>/pay/", run_in_shop("def pay(", processor).pay),
     path("card/", xframe_options_exempt(lambda request: HttpResponse(CARD))),
     path("asked/", take_requests),
     re_path(r"^static/(?P<path>.*)$", serve, {"insecure": True}),

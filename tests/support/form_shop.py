@@ -9,7 +9,7 @@ import pytest
 from django import forms
 
 from django_idempotency.operations import Declined, NotExecuted
-from example_project.marketplace import models
+from example_project.payments import models
 
 from .recipes import run_recipe
 
@@ -19,7 +19,10 @@ class PaymentForm(forms.Form):
 
 
 class Processor:
-    """Takes keys, and declines a token with "wrong" in it. Each request meets the next of ``faults``."""
+    """Takes keys, and declines a token with "wrong" in it. One with "slow" stays pending.
+
+    Each request meets the next of ``faults``.
+    """
 
     def __init__(self):
         self.faults = []
@@ -45,18 +48,19 @@ class Processor:
             raise TimeoutError
         if fault:
             fault()
-        return {"id": f"ch_{key}"}
+        return {"id": f"ch_{key}", "status": "pending" if "slow" in str(request) else "paid"}
 
     @property
     def ledger(self):
         return list(self.executed.values())
 
 
-def run_in_shop(words, processor):
+def run_in_shop(words, processor, *, guide="forms.md"):
     """Return what a block of the guide defines, in an app that has the order of the guide for any processor."""
     shop = SimpleNamespace()
     with pytest.MonkeyPatch.context() as patched:
         patched.setitem(sys.modules, "shop", shop)
         patched.setitem(sys.modules, "shop.models", models)
+        patched.setitem(sys.modules, "shop.operations", SimpleNamespace(PAID=("paid",)))
         shop.orders = run_recipe("processors.md", "# shop/orders.py", __package__="shop")
-        return run_recipe("forms.md", words, __package__="shop", PaymentForm=PaymentForm, processor=processor)
+        return run_recipe(guide, words, __package__="shop", PaymentForm=PaymentForm, processor=processor)

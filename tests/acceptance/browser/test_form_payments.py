@@ -8,7 +8,7 @@ from django.conf import settings
 from django.contrib.auth.models import User
 from django.test import Client
 
-from example_project.marketplace.models import Order
+from example_project.payments.models import Order
 from tests.support.browser import browsing
 from tests.support.fixtures import committed, quick_flush
 from tests.support.servers import served

@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from threading import Event
+from uuid import UUID
 
 import pytest
 from django.contrib import admin
@@ -18,7 +19,7 @@ from django.utils import timezone
 from django_idempotency.claims import claiming
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import recover_operations
-from example_project.marketplace.models import Order
+from example_project.payments.models import Order
 from tests.support.card_payments import let_time_pass
 from tests.support.form_shop import Processor, run_in_shop
 
@@ -36,7 +37,7 @@ def processor(request, in_atomic_requests):
 @pytest.fixture
 def order(site):
     site.client("ann")
-    return Order.objects.create(owner=User.objects.get(), amount=42_00)
+    return Order.objects.create(pk=UUID(int=1), owner=User.objects.get(), amount=42_00)
 
 
 def read_status():
@@ -61,7 +62,7 @@ def on_another_connection(click):
 @pytest.fixture
 def pay(site, templates, no_operations, processor, order):
     templates["pay.html"] = "{{ form.errors }}"
-    site.urlpatterns.append(path("orders/<int:pk>/pay/", run_in_shop("def pay(", processor).pay))
+    site.urlpatterns.append(path("orders/<uuid:pk>/pay/", run_in_shop("def pay(", processor).pay))
 
     def pay(card, *, key="first page", user="ann"):
         fields = {"card": card, "amount": 1} | ({"_idempotency_key": key} if key else {})
@@ -83,6 +84,12 @@ def test_a_new_token_pays_after_a_decline(pay, processor, key):
     pay("wrong")
     pay("visa", key=key)
     assert (processor.ledger, read_status()) == ([(42_00, "visa")], "paid")
+
+
+def test_a_pending_payment_is_not_booked_and_keeps_another_card_out(pay, processor, order):
+    assert pay("slow")["Location"] == pay("visa", key="reloaded page")["Location"] == f"/orders/{order.pk}/"
+    (key,) = processor.executed
+    assert (read_status(), Order.objects.get().charge) == ("paying", f"ch_{key}")
 
 
 def test_a_fresh_form_asks_the_bank_again_about_a_saved_card(pay, processor):
@@ -165,7 +172,7 @@ def order_admin(no_operations, processor, order, monkeypatch):
 def refund(site, order_admin):
     """Run the action on all orders, and return what the next page says of each."""
     staff = User.objects.create(username="staff", is_staff=True)
-    staff.user_permissions.set(Permission.objects.filter(content_type__app_label="marketplace"))
+    staff.user_permissions.set(Permission.objects.filter(content_type__app_label="payments"))
 
     def refund():
         if not site.urlpatterns:
@@ -173,7 +180,7 @@ def refund(site, order_admin):
         client = Client()
         client.force_login(staff)
         fields = {"action": "refund", "_selected_action": list(Order.objects.values_list("pk", flat=True))}
-        page = client.post("/admin/marketplace/order/", fields, follow=True)
+        page = client.post("/admin/payments/order/", fields, follow=True)
         assert page.status_code == 200
         return [str(message).split(maxsplit=2)[2] for message in page.context["messages"]]
 
@@ -201,6 +208,15 @@ def test_the_sweeper_finishes_a_refund_without_an_answer_and_no_click_sends_anot
     assert (processor.ledger, read_status()) == (["ch_1"], "refunded")
 
 
+def test_the_query_for_staff_finds_a_refund_by_its_own_age_and_names_its_call(refund, processor):
+    Order.objects.update(attempted_at=timezone.now() - timedelta(days=30))
+    processor.faults = ["lost answer"]
+    assert refund() == [UNKNOWN]
+    find = run_in_shop("# shop/reports.py", processor, guide="processors.md").find_unsettled_orders
+    assert not find()
+    assert [order.attempt for order in find(timedelta(0))] == list(processor.executed)
+
+
 def test_a_declined_refund_can_be_tried_again(refund, processor):
     processor.faults = ["decline"]
     assert (refund(), read_status()) == ([DECLINED], "paid")
@@ -222,10 +238,10 @@ def test_an_order_is_not_refunded_again_after_its_key_has_expired(refund, proces
 
 
 def test_each_selected_order_gets_its_own_result_of_the_refund(refund, processor, order):
-    Order.objects.create(owner=order.owner, amount=1, status="paying")
-    Order.objects.create(owner=order.owner, amount=1, status="paid", charge="ch_3")
+    Order.objects.create(pk=UUID(int=2), owner=order.owner, amount=1, status="paying")
+    Order.objects.create(pk=UUID(int=3), owner=order.owner, amount=1, status="paid", charge="ch_3")
     processor.faults = ["lost answer"]
-    assert refund() == [UNKNOWN, REFUSED, REFUNDED]  # The newest comes first.
+    assert refund() == [UNKNOWN, REFUSED, REFUNDED]  # The highest id comes first.
     assert processor.ledger == ["ch_3", "ch_1"]
 
 

@@ -6,9 +6,11 @@ import re
 import sys
 from datetime import timedelta
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from django.contrib.auth.models import Group, User
+from django.utils import timezone
 from rest_framework.test import APIRequestFactory, force_authenticate
 
 from django_idempotency.core.states import ClaimVersion
@@ -17,8 +19,8 @@ from django_idempotency.operations import Happened
 from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass as age_calls
-from example_project.marketplace import models
-from example_project.marketplace.models import Order
+from example_project.payments import models
+from example_project.payments.models import Order
 from tests.support.bank import Bank
 from tests.support.card_payments import let_time_pass, record, sweep
 from tests.support.recipes import find_recipe, run_recipe
@@ -52,6 +54,11 @@ def operations(committed, no_operations, processor, settings, monkeypatch):
     monkeypatch.setitem(sys.modules, "shop.operations", operations)
     with operations.client:
         yield operations
+
+
+@pytest.fixture
+def jobs(operations):
+    return run_recipe("processors.md", "# shop/jobs.py", __package__="shop")
 
 
 @pytest.fixture
@@ -106,26 +113,39 @@ def test_the_amount_is_that_of_the_order_and_only_its_owner_can_pay(pay, process
 
 
 def read_table():
-    """Yield PAID and FINAL of each processor in the guide."""
+    """Return PAID and FAILED of each processor in the guide."""
     page = (REPOSITORY / "docs/how-to/processors.md").read_text(encoding="utf-8")
-    rows = re.findall(r'^\| (\w+) \|[^|]+\| "(\w+)" \| (".+") \|$', page, re.MULTILINE)
-    assert len(rows) == 4
-    for name, paid, cell in rows:
-        final = tuple(re.findall(r'"(\w+)"', cell))
-        for status in final:
-            yield pytest.param(paid, final, status, id=f"{name} {status}")
+    rows = re.findall(r'^\| (\w+) \|[^|]+\| ("[^|]+") \| (".+") \|$', page, re.MULTILINE)
+    return {name: [tuple(re.findall(r'"(\w+)"', cell)) for cell in cells] for name, *cells in rows}
+
+
+# The names are from `resultCode` in Adyen's SDK, PayPal's schema `capture_status`, `Payment.status` in Square's SDK and
+# https://docs.mollie.com/docs/status-change. That "FAILED" and "Error" never move money is assumed.
+STATUSES = {
+    "Adyen": {201: "Authorised", 402: "Refused Cancelled Error", 202: "Pending Received RedirectShopper"},
+    "PayPal": {201: "COMPLETED PARTIALLY_REFUNDED REFUNDED", 402: "DECLINED FAILED", 202: "PENDING"},
+    "Square": {201: "COMPLETED", 402: "CANCELED FAILED", 202: "APPROVED PENDING"},
+    "Mollie": {201: "paid", 402: "failed canceled expired", 202: "open pending authorized"},
+}
+ENDINGS = [
+    (name, status, response)
+    for name, responses in STATUSES.items()
+    for response, statuses in responses.items()
+    for status in statuses.split()
+]
 
 
 @pytest.mark.parametrize("faults", [[], ["lost answer"]], ids=["answered", "looked up"])
-@pytest.mark.parametrize(("paid", "final", "status"), list(read_table()))
-def test_with_the_statuses_of_the_table_only_what_is_paid_is_booked(
-    pay, processor, operations, paid, final, status, faults
+@pytest.mark.parametrize(("name", "status", "response"), ENDINGS)
+def test_each_status_of_a_processor_books_reopens_or_keeps_the_order(
+    pay, processor, operations, name, status, response, faults
 ):
-    operations.find_payment.__globals__.update(PAID=paid, FINAL=final)
-    processor.paid, processor.faults = status, [*faults]  # The status comes in a 201.
-    pay()
+    paid, failed = read_table()[name]
+    operations.find_payment.__globals__.update(PAID=paid, FAILED=failed)
+    processor.paid, processor.failed, processor.faults = status, None, [*faults]  # The status comes in a 201.
+    assert pay() == (503 if faults else response)
     recover_operations()
-    assert read_status() == ("paid" if status == paid else "open")
+    assert (pay(), read_status()) == (response, {201: "paid", 402: "open", 202: "paying"}[response])
 
 
 @pytest.mark.parametrize(("fault", "status", "charges"), [("lost request", "open", 0), ("lost answer", "paid", 1)])
@@ -156,7 +176,8 @@ def in_review(pay, processor):
 @pytest.mark.parametrize(("declined", "status"), [(False, "paid"), (True, "open")])
 def test_a_person_who_answers_the_call_leaves_the_order_right(in_review, declined, status):
     attempt = Order.objects.get().attempt
-    decisions.answer_by_person("default", in_review, lambda: None, attempt, Happened({"id": "pay_7"}, declined))
+    answer = Happened({"id": "pay_7", "status": "failed" if declined else "paid"}, declined)
+    decisions.answer_by_person("default", in_review, lambda: None, attempt, answer)
     assert read_status() == status
 
 
@@ -207,13 +228,74 @@ def test_a_401_after_a_lost_answer_is_no_decline_and_the_key_prevents_a_second_c
     assert booked() == ["pay_0"]
 
 
-def test_a_pending_payment_is_booked_only_once_it_is_paid(pay, processor):
-    assert pay("slow") == 503
-    let_time_pass()
-    assert (sweep(), booked()) == (["postponed"], [])
+def test_a_pending_payment_keeps_other_cards_out_until_the_job_books_it(pay, processor, jobs):
+    assert pay("slow") == 202
+    jobs.settle_payments()
+    assert (pay(key="second"), booked()) == (409, [])
     processor.payments[0]["status"] = "paid"
-    let_time_pass()
-    assert (sweep(), pay("slow"), booked()) == (["finished"], 201, ["pay_0"])
+    jobs.settle_payments()
+    assert (len(processor.payments), booked()) == (1, ["pay_0"])
+
+
+@pytest.fixture
+def reopened(pay, processor, jobs):
+    """The order as a slow webhook has read it, before the job found that its pending payment had failed."""
+    assert pay("slow") == 202
+    order = Order.objects.get()
+    processor.payments[0]["status"] = "failed"
+    jobs.settle_payments()
+    return order
+
+
+def test_another_card_pays_after_the_job_has_found_a_pending_payment_failed(pay, reopened):
+    assert (pay(key="second"), booked()) == (201, ["pay_1"])
+
+
+def test_an_earlier_failed_payment_does_not_reopen_the_order_under_a_later_attempt(pay, processor, jobs, reopened):
+    processor.faults = ["lost answer"]
+    assert pay(key="second") == 503
+    jobs.settle_payments()
+    jobs.settle_payment(reopened)
+    assert (pay(key="third"), len(processor.list_charges())) == (409, 1)
+
+
+def test_a_late_webhook_does_not_book_a_refunded_order_again(pay, processor, jobs):
+    assert pay("slow") == 202
+    order = Order.objects.get()
+    processor.payments[0]["status"] = "paid"
+    Order.objects.update(status="refunded")
+    jobs.settle_payment(order)
+    assert read_status() == "refunded"
+
+
+def test_a_payment_that_the_job_cannot_read_is_logged_and_does_not_stop_it(pay, processor, jobs, caplog):
+    for charge in ("unknown", "lost"):
+        Order.objects.create(owner=User.objects.get(), amount=1, status="paying", charge=charge)
+    assert pay("slow") == 202
+    processor.payments[0]["status"] = "paid"
+    jobs.settle_payments()
+    assert (booked(), caplog.text.count("was not settled")) == (["pay_0"], 2)
+
+
+def test_the_query_for_staff_lists_an_order_that_has_been_paying_for_an_hour_or_has_no_time(pay):
+    find = run_recipe("processors.md", "# shop/reports.py", __package__="shop").find_unsettled_orders
+    assert not find(timedelta(0))
+    assert (pay("slow"), find().count()) == (202, 0)
+    for attempted_at in (timezone.now() - timedelta(minutes=61), None):
+        Order.objects.update(attempted_at=attempted_at)
+        assert find().count() == 1
+    Order.objects.update(status="paid")
+    assert not find()
+
+
+def test_the_cart_changes_after_a_decline_but_not_under_a_payment(pay, processor, monkeypatch):
+    monkeypatch.setattr(models, "Line", Mock(), raising=False)
+    add_to_cart = run_recipe("processors.md", "# shop/carts.py", __package__="shop").add_to_cart
+    order, tea = Order.objects.get().pk, SimpleNamespace(price=300)
+    assert (pay("declined"), add_to_cart(order, tea)) == (402, True)
+    assert (pay("slow", key="second"), add_to_cart(order, tea)) == (202, False)
+    assert (processor.payments[1]["amount"], Order.objects.get().amount) == (800, 800)
+    models.Line.objects.create.assert_called_once()
 
 
 def test_a_payment_of_an_expired_key_is_not_taken_for_that_of_its_reuse(pay, processor):

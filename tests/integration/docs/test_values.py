@@ -1,10 +1,13 @@
-"""Objects of other packages as they are stored. The payment of the guide is in tests/packages/extras/test_stripe.py."""
+"""Objects of other packages as they are stored. The operation of the guide gets one too."""
 
 from decimal import Decimal
+from unittest.mock import Mock
 
 import pytest
 
 from django_idempotency.core.values.codec import as_stored
+from django_idempotency.testing import recover_operations, run_operation
+from tests.support.recipes import run_recipe
 
 stripe = pytest.importorskip("stripe")
 
@@ -15,6 +18,16 @@ def test_a_subscription_keeps_its_items_and_their_decimals():
     price = {"object": "price", "unit_amount_decimal": Decimal("0.30")}
     sent = {"id": "sub_1", "items": {"object": "list", "data": [{"object": "subscription_item", "price": price}]}}
     assert as_stored(stripe.Subscription.construct_from(sent, "sk_test_none"), "it") == sent
+
+
+def test_the_operation_of_the_guide_gets_a_decimal_and_a_dictionary_after_a_lost_answer(db, no_operations):
+    draft = stripe.Invoice.construct_from({"id": "in_1"}, "sk_test_none")
+    accounting = Mock(**{"create_draft.side_effect": [TimeoutError, draft]})
+    recipe = run_recipe("values.md", "@operation", accounting=accounting, save_draft=lambda *values: values)
+    with pytest.raises(TimeoutError):
+        run_operation(recipe.draft_invoice, amount=Decimal("35.10"))
+    (answer,) = recover_operations()
+    assert answer.data == ["in_1", Decimal("35.10")]
 
 
 def test_a_pydantic_model_becomes_a_dictionary_with_its_decimals():

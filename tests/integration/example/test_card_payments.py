@@ -20,6 +20,7 @@ from django.core.management import CommandError, call_command
 from django.db import connections, transaction
 from django.test import TransactionTestCase
 from django.urls import reverse
+from django.utils import timezone
 
 from django_idempotency import failpoints
 from django_idempotency.core.errors import InProgress, OutcomeUnknown
@@ -489,6 +490,27 @@ class TestBilling:
         let_time_pass()
         assert self.bill().count("authorised") == 2
         assert set(control.charges_by_reference().values()) == {1}
+
+    @pytest.mark.wide
+    def test_a_good_card_pays_a_month_three_days_after_its_decline(self, control):
+        subscription = SubscriptionFactory(card="declined")
+        assert "declined\n" in self.bill()
+        subscription.card = "good"
+        subscription.save()
+        assert "declined already\n" in self.bill()
+        CardPayment.objects.update(settled_at=timezone.now() - timedelta(days=3))
+        assert "authorised\n" in self.bill()
+        assert "authorised already\n" in self.bill()
+        assert sum(control.charges_by_reference().values()) == 1
+
+    @pytest.mark.wide
+    def test_a_paid_month_is_not_charged_again_after_its_key_is_gone(self, control):
+        SubscriptionFactory()
+        self.bill()
+        IdempotencyKey.objects.all().delete()
+        control.forget_keys()
+        assert "authorised already\n" in self.bill()
+        assert sum(control.charges_by_reference().values()) == 1
 
     def test_what_is_no_month_is_refused(self):
         for month in ("2026-13", "12", "december"):

@@ -6,10 +6,11 @@ import socket
 from datetime import timedelta
 
 import pytest
+from django.utils import timezone
 
 from django_idempotency.testing import APIClient, recover_operations
 from example_project.demo.processor import Fault
-from example_project.payments import ledger, orders
+from example_project.payments import ledger, orders, processor
 from example_project.payments.factories import OrderFactory, UserFactory
 from example_project.payments.models import Account, Order
 from tests.support.card_payments import let_time_pass
@@ -101,6 +102,21 @@ def test_an_earlier_decline_is_not_taken_for_the_answer_to_a_later_attempt(order
     assert pay(order, "second").status_code == 503
     recover_operations()
     assert (status_of(order), charged(control, order)) == ("paid", [20_00])
+
+
+def test_a_charge_that_was_voided_before_it_was_looked_up_reopens_the_order(order, control):
+    control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
+    assert pay(order, "first").status_code == 503
+    (charge,) = processor.look_up(reference=str(order.pk))
+    processor.void(charge["id"])
+    (answer,) = recover_operations()
+    assert (answer.status, status_of(order)) == (402, "open")
+
+
+def test_an_order_keeps_the_time_at_which_its_attempt_began(order):
+    before = timezone.now()
+    orders.begin(order.pk, "first")
+    assert Order.objects.get().attempted_at >= before
 
 
 def test_an_old_attempt_cannot_reopen_an_order_under_a_new_one(order):

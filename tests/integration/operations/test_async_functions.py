@@ -143,18 +143,18 @@ def test_the_test_kit_loses_the_answer_of_an_asynchronous_call_after_it_is_sent(
     assert (lost, written()) == (["charge"], ["a"])
 
 
-def test_the_asynchronous_view_of_the_guide_charges_once(async_rf, admin_user):
+def test_the_asynchronous_view_of_the_guide_opens_one_ticket(async_rf, admin_user):
     guide = (Path(__file__).parents[3] / "docs/how-to/async.md").read_text()
-    module = {"__name__": "shop", "bank": SimpleNamespace(charge=lambda amount, key, timeout: charge(key))}
+    module = {"__name__": "shop", "helpdesk": SimpleNamespace(open=lambda subject, key, timeout: open_ticket(key))}
     exec(re.findall(r"```python\n(.*?)```", guide, re.DOTALL)[0], module)
 
-    async def charge(key):
+    async def open_ticket(key):
         return {"id": await write(key)}
 
     def send():
         request = async_rf.post("/", {}, "application/json", headers={"Idempotency-Key": "order-7"})
         request.user = admin_user
-        return async_to_sync(module["checkout"])(request)
+        return async_to_sync(module["ask_for_help"])(request)
 
     first, again = send(), send()
     assert (first.status_code, first.content) == (201, again.content)

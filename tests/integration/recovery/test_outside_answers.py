@@ -173,19 +173,19 @@ def test_the_admin_and_show_find_a_key_in_flight_by_its_derived_key(db, outside)
 
 
 @pytest.mark.wide
-def test_the_recipes_for_a_second_system_and_its_webhook_finish_a_lost_payout(
+def test_the_recipes_for_a_second_system_and_its_webhook_finish_a_lost_pickup(
     own_flush, transactional_db, no_operations
 ):
-    cards, bank = Mock(**{"charge.return_value": "ch_1"}), Mock(**{"send.side_effect": TimeoutError})
-    names = {"cards": cards, "bank": bank, "find_payout": lambda _: DidNotHappen(), "timedelta": timedelta}
-    key = held(run_recipe("resolvers.md", "BANK = ", **names).forward, amount=5)
+    warehouse, carrier = Mock(**{"pack.return_value": "parcel_1"}), Mock(**{"collect.side_effect": TimeoutError})
+    names = {"warehouse": warehouse, "carrier": carrier, "find_pickup": lambda _: DidNotHappen()}
+    key = held(run_recipe("resolvers.md", "CARRIER = ", timedelta=timedelta, **names).dispatch, order=5)
     with pytest.raises(MayNotSendAgain):
         recover_operations()
-    handle = run_recipe("resolvers.md", "def handle_payout_event").handle_payout_event
-    for status, response in (("pending", None), ("paid", 201)):
-        handle({"status": status, "reference": bank.send.call_args.args[0]})
+    handle = run_recipe("resolvers.md", "def handle_pickup_event").handle_pickup_event
+    for status, response in (("pending", None), ("confirmed", 201)):
+        handle({"status": status, "reference": carrier.collect.call_args.args[0]})
         assert now(key).response_status == response
-    bank.send.assert_called_once_with(ANY, 5, timeout=30)
+    carrier.collect.assert_called_once_with(ANY, 5, timeout=30)
 
 
 def test_show_finds_a_key_in_flight_by_the_derived_key_of_a_phase(workshop, checkout, capsys):

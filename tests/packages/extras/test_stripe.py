@@ -2,7 +2,6 @@
 
 import socket
 from datetime import timedelta
-from decimal import Decimal
 from functools import partial
 from operator import attrgetter
 from threading import Event
@@ -465,23 +464,3 @@ def test_the_current_call_cannot_be_read_after_it(till):
     till.call = lambda op: (Till.call(till, op), op.current_call)
     with pytest.raises(MisusedOperation, match="inside the function"):
         till.run()
-
-
-@pytest.fixture
-def charge_of_the_values_guide(till):
-    return run_recipe("values.md", "@operation", STRIPE=till.stripe, book=lambda *values: values).charge
-
-
-def test_the_values_guide_books_a_decimal_after_a_lost_answer(charge_of_the_values_guide, stand_in):
-    stand_in.faults["payment_intent"] = ["lost answer"]
-    with pytest.raises(stripe.APIConnectionError):
-        run_operation(charge_of_the_values_guide, amount=Decimal("35.10"), token="card")
-    booked = recover().data
-    (intent,) = stand_in.all("payment_intent", amount=3510)
-    assert booked == [intent["id"], "succeeded", Decimal("35.10")]
-
-
-@pytest.mark.parametrize(("amount", "token"), [("0.30", "card"), ("10", "missing"), ("10", None), ("10", "declined")])
-def test_the_values_guide_refuses_a_bad_payment_at_once(charge_of_the_values_guide, stand_in, amount, token):
-    answer = run_operation(charge_of_the_values_guide, amount=Decimal(amount), token=token)
-    assert (answer.status, len(stand_in.posts)) == (402, 1)

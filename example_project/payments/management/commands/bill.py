@@ -1,4 +1,4 @@
-"""``manage.py bill 2026-12``. Run it from cron, and run it again if it fails."""
+"""``manage.py bill 2026-12``. Run it daily from cron, so that a declined card is tried again."""
 
 from __future__ import annotations
 
