@@ -1,14 +1,19 @@
-"""The state changes that operations and webhooks share. Each runs in the transaction of its caller."""
+"""The state changes that operations, the webhook and the periodic job share. Each runs in its caller's transaction."""
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 from uuid import UUID, uuid5
+
+from django.db.models.functions import Now
 
 from django_idempotency.outbox import stage
 
 from .models import Order, Payment, Refund
 from .tasks import send_receipt
+
+logger = logging.getLogger(__name__)
 
 
 def reserve(payment_id: str, owner: int, amount: int, order: Order | None = None) -> str:
@@ -65,6 +70,15 @@ def record_refusal(pk: str, refusal: dict[str, Any] | None) -> dict[str, Any]:
     return body
 
 
+def begin_refund(intent: str) -> bool:
+    """Return False if another refund of this payment is being sent."""
+    return bool(Payment.objects.filter(intent=intent, refunding_since=None).update(refunding_since=Now()))
+
+
+def end_refund(intent: str) -> None:
+    Payment.objects.filter(intent=intent).update(refunding_since=None)
+
+
 def record_refund(stripe_refund: dict[str, Any]) -> dict[str, Any]:
     # A bank can return a refund days after it has succeeded.
     statuses = ["pending", "succeeded", "canceled", "failed"]
@@ -74,6 +88,8 @@ def record_refund(stripe_refund: dict[str, Any]) -> dict[str, Any]:
     if stripe_refund["status"] in later_statuses:
         refund.status = stripe_refund["status"]
         refund.save()
+        if refund.status in ("canceled", "failed"):
+            logger.error("The refund %s of the payment %s has not reached the customer.", refund, payment)
     return {"id": refund.pk, "status": refund.status}
 
 

@@ -7,6 +7,7 @@ the URLs instead, so that the rest of the example runs without the extra ``strip
 from __future__ import annotations
 
 import logging
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -14,7 +15,7 @@ import stripe
 from django.conf import settings
 from django.db import transaction
 
-from django_idempotency.operations import Answer, Declined, Op, operation
+from django_idempotency.operations import Answer, Declined, Op, System, operation
 from django_idempotency.stripe import Stripe
 
 from . import books
@@ -23,6 +24,9 @@ from .models import Order, Payment
 logger = logging.getLogger(__name__)
 
 STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
+
+# The calls to `end_intent`. They are safe to repeat, so the sweeper may do that for as long as a payment can take.
+ENDINGS = System("marketplace.endings", takes_keys=True, timeout=timedelta(seconds=30), retention=timedelta(days=28))
 
 BANK_DEBITS = ["sepa_debit", "acss_debit", "au_becs_debit", "bacs_debit", "nz_bank_account", "us_bank_account"]
 
@@ -62,7 +66,19 @@ def charge(op: Op, payment_id: str, amount: int, token: str) -> Answer:
             body["client_secret"] = intent["client_secret"]
         return body
 
-    return op.finish(record)
+    return op.finish(record, status=201 if intent["status"] == "succeeded" else 202)
+
+
+def cancel_if_waiting(intent_id: str) -> stripe.PaymentIntent:
+    """Cancel an intent that waits for the customer. Return the intent as Stripe has it afterwards."""
+    intents = STRIPE.client.v1.payment_intents
+    intent = intents.retrieve(intent_id)
+    if intent.status not in ("requires_action", "requires_payment_method"):
+        return intent
+    try:
+        return intents.cancel(intent_id)
+    except stripe.InvalidRequestError:  # The customer may have been faster.
+        return intents.retrieve(intent_id)
 
 
 def cancel_left_payment(order: Order) -> None:
@@ -70,11 +86,8 @@ def cancel_left_payment(order: Order) -> None:
     payment = Payment.objects.filter(pk=order.attempt).first()
     if order.status != "paying" or payment is None or payment.intent is None:
         return
-    intents = STRIPE.client.v1.payment_intents
     try:
-        intent = intents.retrieve(payment.intent)
-        if intent.status in ("requires_action", "requires_payment_method"):
-            intent = intents.cancel(intent.id)
+        intent = cancel_if_waiting(payment.intent)
     except stripe.StripeError:
         logger.exception("%s keeps its payment, which may still succeed.", order)
         return
@@ -84,16 +97,41 @@ def cancel_left_payment(order: Order) -> None:
 
 @operation("marketplace.refund", systems=STRIPE.systems)
 def refund(op: Op, *, intent: str, amount: int) -> Answer:
+    """Refund a part of a payment. While one refund of the payment has no answer from Stripe, another one gets 409.
+
+    Once the first refund has its answer, the same request under a new key is a second refund. That is also so if staff
+    have never seen the answer, because their own connection broke, or because an event or the sweeper has finished the
+    refund. To prevent that, the request must say how many refunds staff have seen: see ``example_project/storefront``.
+    """
+    is_guarded = op.patched("one refund at a time")
+    if is_guarded and not op.phase("begin", lambda: books.begin_refund(intent)):
+        return op.finish(lambda: {"detail": "Another refund of this payment is being sent."}, status=409)
+
+    def record(stripe_refund: dict[str, Any]) -> dict[str, Any]:
+        if is_guarded:
+            books.end_refund(intent)
+        return books.record_refund(stripe_refund)
+
+    def record_refusal(refusal: dict[str, Any]) -> dict[str, Any]:
+        if is_guarded:
+            books.end_refund(intent)
+        return {"code": refusal.get("code")}
+
     try:
         stripe_refund = STRIPE.refunds.create(op, "refund", {"payment_intent": intent, "amount": amount})
     except Declined as declined:
-        code = declined.result["code"]
-        return op.finish(lambda: {"code": code}, status=402)
-    return op.finish(lambda: books.record_refund(stripe_refund))
+        # In the admin, a person may decide that the call failed, and enter no details.
+        return op.finish(partial(record_refusal, declined.result or {}), status=402)
+    statuses = {"succeeded": 201, "canceled": 402, "failed": 402}
+    return op.finish(lambda: record(stripe_refund), status=statuses.get(stripe_refund["status"], 202))
 
 
-@operation("marketplace.buy", systems=STRIPE.systems)
+@operation("marketplace.buy", systems=[*STRIPE.systems, ENDINGS])
 def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
+    """Charge the buyer, and pay the seller. If the transfer is declined, refund the buyer.
+
+    The operation stays unfinished while the payment is processing, because the transfer must follow it.
+    """
     payment_id = op.phase("reserve", lambda: books.reserve(op.derived_key("reserve"), owner, amount))
     shared_params = {"amount": amount, "currency": "eur", "metadata": {"payment": payment_id}}
     charge_params = {
@@ -107,12 +145,16 @@ def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
         intent = STRIPE.payment_intents.create(op, "charge", charge_params)
     except Declined as declined:
         return op.finish(partial(books.record_refusal, payment_id, declined.result), status=402)
-    if intent["status"] == "requires_action":  # Nobody gets its client secret, so it can never be paid.
-        refusal = {"code": "authentication_required", "payment_intent": intent["id"]}
-        return op.finish(lambda: books.record_refusal(payment_id, refusal), status=402)
     op.phase("record", lambda: books.record_payment(payment_id, intent["id"], intent["status"]))
-    if intent["status"] != "succeeded":  # After a 500, the intent can be found while it is still processing.
-        raise RuntimeError("The buyer has not paid yet, so a person must decide about the transfer.")
+
+    # Even without the client secret, the buyer can approve a payment in an app. So only Stripe can say that it is over.
+    if intent["status"] != "succeeded":
+        code = "authentication_required" if intent["status"] == "requires_action" else "canceled"
+        op.patched("end the intent")  # A worker whose code lacks the next steps leaves this run to another worker.
+        intent = op.call("end", lambda _key: end_intent(intent["id"]), system=ENDINGS)
+        op.phase("record the end", lambda: books.record_payment(payment_id, intent["id"], intent["status"]))
+        if intent["status"] != "succeeded":
+            return op.finish(lambda: {"id": payment_id, "status": "failed", "code": code}, status=402)
 
     transfer_params = {**shared_params, "destination": seller, "source_transaction": intent["latest_charge"]}
     try:
@@ -121,3 +163,11 @@ def buy(op: Op, *, owner: int, amount: int, token: str, seller: str) -> Answer:
         stripe_refund = STRIPE.refunds.create(op, "undo", {"payment_intent": intent["id"]})
         return op.finish(lambda: {"id": payment_id, "refund": books.record_refund(stripe_refund)}, status=402)
     return op.finish(lambda: books.record_transfer(payment_id, transfer["id"]))
+
+
+def end_intent(intent_id: str) -> dict[str, Any]:
+    """Return the intent once it has succeeded or is canceled. Until then, raise, so that the sweeper asks again."""
+    intent = cancel_if_waiting(intent_id)
+    if intent.status not in ("succeeded", "canceled"):
+        raise RuntimeError(f"The intent {intent_id} has the status {intent.status}, and may still succeed.")
+    return intent.to_dict()

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from django.conf import settings
 from django.db import models
+from django.db.models.functions import Now
 
 
 class Order(models.Model):
@@ -23,6 +24,8 @@ class Payment(models.Model):
     status = models.CharField(max_length=20, default="reserved")
     intent = models.CharField(max_length=255, null=True, unique=True)
     transfer = models.CharField(max_length=255, blank=True)
+    created_at = models.DateTimeField(db_default=Now())
+    refunding_since = models.DateTimeField(null=True, blank=True, help_text="Set while a refund is being sent.")
 
     def __str__(self) -> str:
         return self.pk
@@ -33,6 +36,7 @@ class Refund(models.Model):
     payment = models.ForeignKey(Payment, on_delete=models.PROTECT, related_name="refunds")
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=20, default="pending")
+    created_at = models.DateTimeField(db_default=Now())
 
     def __str__(self) -> str:
         return self.pk

@@ -104,5 +104,10 @@ def stripe_event(request: HttpRequest) -> HttpResponse:
         intent_id = stripe_object["payment_intent"]
         if intent_id and Payment.objects.filter(intent=intent_id).exists():
             books.record_refund(stripe_object)
+    elif stripe_object["object"] == "dispute" and event["type"] == "charge.dispute.created":
+        intent_id = stripe_object["payment_intent"]
+        if intent_id and Payment.objects.filter(intent=intent_id).exists():
+            # The intent stays "succeeded", and so does the payment.
+            logger.error("The intent %s has the dispute %s. Answer it at Stripe.", intent_id, stripe_object["id"])
     checkout.STRIPE.answer(event)
     return HttpResponse()

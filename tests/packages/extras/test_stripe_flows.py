@@ -1,4 +1,4 @@
-"""The flows of the Stripe guide: the example under gunicorn, through the real SDK, against a stand-in."""
+"""The flows of the example's marketplace: under gunicorn, through the real SDK, against a stand-in."""
 
 import json
 from datetime import timedelta
@@ -105,7 +105,7 @@ class Shop:
         let_time_pass("default", after)
         list(sweep("default", limit=10))
 
-    def assert_books_agree(self, *, paid=0, refunded=0, transferred=0):
+    def assert_books_agree(self, *, paid=0, refunded=0, transferred=0, unpaid="failed"):
         intents = self.stand_in.all("payment_intent", status="succeeded")
         refunds, transfers = self.stand_in.all("refund", status="succeeded"), self.stand_in.all("transfer")
         for ledger, total, books in [
@@ -117,7 +117,7 @@ class Shop:
             assert sum(each["amount"] for each in ledger) == total
         payment = Payment.objects.get()
         mails = self.api.log() + "".join(each.subject for each in mail.outbox)
-        assert (payment.status, mails.count(f"Receipt for {payment}")) == (("succeeded", 1) if paid else ("failed", 0))
+        assert (payment.status, mails.count(f"Receipt for {payment}")) == (("succeeded", 1) if paid else (unpaid, 0))
         assert self.webhook_statuses <= {200}
         if self.stand_in.all("payment_intent"):
             assert reconcile(self.stand_in, "--step=charge") == 0
@@ -140,9 +140,9 @@ FLOWS = {
     # The request, the calls that fail in turn, the final status, and the money that moves.
     "card": (pay_with("card"), ["charge"], 201, {"paid": 1000}),
     "declined card": (pay_with("declined"), ["charge"], 402, {}),
-    "3-D Secure": (pay_with("3ds"), ["charge"], 201, {"paid": 1000}),
-    "SEPA": (pay_with("sepa"), ["charge"], 201, {"paid": 1000}),
-    "refund": (pay_and_refund, ["refund"], 201, {"paid": 1000, "refunded": 300}),
+    "3-D Secure": (pay_with("3ds"), ["charge"], 202, {"paid": 1000}),
+    "SEPA": (pay_with("sepa"), ["charge"], 202, {"paid": 1000}),
+    "refund": (pay_and_refund, ["refund"], 202, {"paid": 1000, "refunded": 300}),
     "purchase": (buy_from("acct_open"), ["transfer"], 201, {"paid": 1000, "transferred": 1000}),
     "undone": (buy_from("acct_closed"), ["charge", "transfer", "undo"], 402, {"paid": 1000, "refunded": 1000}),
 }
@@ -160,6 +160,9 @@ CASES = [
 @pytest.mark.parametrize(("flow", "call", "fault"), CASES)
 def test_the_books_agree_with_stripe_after_a_fault_at_a_call(shop, stand_in, markers, flow, call, fault, webhooks):
     start, _, status, money = FLOWS[flow]
+    # A look-up or an event can find that the money has moved before the operation finishes.
+    may_find_the_end = fault == "saved 500" or webhooks == "out of order"
+    statuses = (201, 202) if status == 202 and may_find_the_end else (status,)
     if webhooks == "early":
         stand_in.before_answer = lambda: shop.deliver(shop.settle())
     if fault in KILLS:
@@ -169,7 +172,7 @@ def test_the_books_agree_with_stripe_after_a_fault_at_a_call(shop, stand_in, mar
     else:
         stand_in.faults[KINDS[call]] = [error(429) if fault == "429" else fault]
         is_answered = webhooks == "early" and fault != "429" and (flow, call) != ("undone", "transfer")
-        assert start(shop).status_code == (status if is_answered else 503)
+        assert start(shop).status_code in (statuses if is_answered else (503,))
         assert not stand_in.faults[KINDS[call]]
 
     def deliver():
@@ -183,8 +186,8 @@ def test_the_books_agree_with_stripe_after_a_fault_at_a_call(shop, stand_in, mar
         deliver()
         let_time_pass("default", timedelta(minutes=2))
     if (fault, webhooks) == ("429", "early"):  # An event takes a held key over, also from a retry that is running.
-        assert shop.retry().status_code in (409, status)
-    assert shop.retry().status_code == status
+        assert shop.retry().status_code in (409, *statuses)
+    assert shop.retry().status_code in statuses
     deliver()
     shop.assert_books_agree(**money)
 
@@ -247,11 +250,11 @@ def test_a_payment_whose_row_is_missing_is_logged(shop, stand_in):
     assert f"{intent['id']} has succeeded, but" in shop.api.log()
 
 
-@pytest.mark.parametrize("token", ["3ds", "sepa"])
-def test_a_purchase_that_cannot_be_paid_at_once_is_declined(shop, token):
+@pytest.mark.parametrize(("token", "status"), [("3ds", "canceled"), ("app", "canceled"), ("sepa", "failed")])
+def test_a_purchase_that_cannot_be_paid_at_once_is_declined(shop, token, status):
     assert shop.post("purchases/", token=token, seller="acct_open").status_code == 402
     shop.deliver()
-    shop.assert_books_agree()
+    shop.assert_books_agree(unpaid=status)
 
 
 def test_an_outage_gives_up_the_transfer_but_not_the_refund_that_undoes_the_charge(shop, stand_in):

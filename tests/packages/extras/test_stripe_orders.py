@@ -1,4 +1,4 @@
-"""The order of the Stripe guide, when its customer reloads, opens a second tab or leaves."""
+"""An order of the example's marketplace, when its customer reloads, opens a second tab or leaves."""
 
 from datetime import timedelta
 from uuid import uuid4
@@ -44,7 +44,7 @@ def test_a_reload_after_a_lost_answer_of_stripe_gets_409(shop, pay):
 
 
 def test_a_second_tab_cancels_the_3_d_secure_of_the_first_whose_late_event_frees_nothing(shop, pay):
-    assert [pay("3ds"), pay("3ds")] == [201, 201]
+    assert [pay("3ds"), pay("3ds")] == [202, 202]
     shop.deliver()
     assert read_state(shop) == ("paying", ["canceled", "requires_action"])
 
@@ -64,7 +64,7 @@ def test_an_intent_that_has_failed_is_canceled_before_another_card_pays(shop, pa
 
 
 def test_no_card_is_charged_while_a_debit_is_pending(shop, pay):
-    assert ([pay("sepa"), pay("card")], read_state(shop)) == ([201, 409], ("paying", ["processing"]))
+    assert ([pay("sepa"), pay("card")], read_state(shop)) == ([202, 409], ("paying", ["processing"]))
 
 
 @pytest.mark.parametrize("fault", [error(429), "lost request", "lost answer"], ids=str)
@@ -83,7 +83,7 @@ def test_a_person_who_decides_that_the_call_failed_reopens_the_order_without_det
     assert read_state(shop) == ("open", [])
 
 
-def test_a_charge_that_is_given_up_reopens_the_order_of_the_stripe_guide(shop, pay):
+def test_a_charge_that_is_given_up_reopens_the_order(shop, pay):
     shop.stripe.faults["payment_intent"] = [error(401)]
     assert pay("card") == 503
     recover_operations(after=timedelta(minutes=6))
