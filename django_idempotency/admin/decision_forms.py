@@ -105,6 +105,9 @@ class ManualDecision:
     warning: Any = ""
     """Shown above the form."""
 
+    leaves_rows = False
+    """Whether it ends an operation without running its code."""
+
     history: str
     """The entry in the history of the key, with fields of the form. It is in English for all readers."""
 
@@ -197,6 +200,7 @@ class Release(ManualDecision):
         "The customer may be charged twice. Something may have happened already: look into the records of the other "
         "system first."
     )
+    leaves_rows = True
     history = "Let a retry run it again."
     codename = "release_idempotencykey"
 
@@ -216,6 +220,7 @@ class Resolve(ManualDecision):
         "You know what happened. Every retry gets this answer from now on, for good. It books nothing: if money was "
         "taken, book that afterwards."
     )
+    leaves_rows = True
     history = "Recorded the answer {status}."
     codename = "resolve_idempotencykey"
     form = ResponseForm

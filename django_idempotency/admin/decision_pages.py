@@ -16,6 +16,7 @@ from ..core.errors import IdempotencyError
 from ..operations.hold_reasons import describe
 from ..recovery.decisions import Refusal, Refused
 from ..support.display import (
+    ROWS_STAY,
     describe_caller,
     describe_next_sweep,
     describe_request,
@@ -100,6 +101,7 @@ class DecisionPages(KeyPages):
             "about": _("%(request)s of %(caller)s, received %(age)s ago")
             % {"request": describe_request(key), "caller": describe_caller(key), "age": format_duration(key.age)},
             "decision": decision,
+            "rows_stay": ROWS_STAY if decision.leaves_rows and key.operation else "",
             "form": form,
             "key_url": self.address_of(key),
             "facts": [(name, value) for name, value in _facts(key) if value not in (None, "")],

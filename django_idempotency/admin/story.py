@@ -69,6 +69,18 @@ _UNSAID = Summary(
     _WAIT,
     gettext_lazy("The record does not say whether it went through. Look at the payments."),
 )
+_ACCEPTED = Summary(
+    "open",
+    gettext_lazy("Accepted, and perhaps still open"),
+    _WAIT,
+    gettext_lazy("It may have succeeded or failed since, or still wait for them or their bank. Look at the payments."),
+)
+_REFUSED = Summary(
+    "open",
+    pgettext_lazy("idempotency", "Refused"),
+    _WAIT,
+    gettext_lazy("It may have been refused because they have paid already. Look at the payments first."),
+)
 _DECLINED = Summary(
     "good",
     pgettext_lazy("idempotency", "Declined"),
@@ -154,11 +166,13 @@ def _summarize_alone(key: Any) -> Summary:
         return _SHOWN
     is_forgotten = response.body is None and not headers  # It may have been a page.
     if status == 202 or (status == 200 and is_forgotten) or RAISED in headers.items():
-        return _UNSAID
+        return _ACCEPTED if status == 202 else _UNSAID
     return _DONE if state == "sealed" else _DONE_LONG_AGO
 
 
 def _summarize_refusal(key: Any) -> Summary:
+    if key.response_status != 402:
+        return _REFUSED
     given_up = describe_given_up(key)
     return replace(_GIVEN_UP, advice=" ".join(given_up)) if given_up else _DECLINED
 

@@ -20,7 +20,7 @@ from ..core.states import ClaimVersion, State
 from ..core.wording import visible
 from ..recovery.decisions import Refusal, Refused, release_by_person
 from ..support import finding
-from ..support.display import describe_lease, explain_refusal, find_state
+from ..support.display import ROWS_STAY, describe_lease, explain_refusal, find_state
 from ..support.pasted import parse_typed_key
 from . import reports
 from .reports import Options, Output
@@ -67,7 +67,9 @@ def run(output: Output, options: Options) -> None:
         "refusal": refusal,
     }
     released = f"{alias}: {record.pk} {'would be' if dry_run else 'is'} released: {visible(record.scope)}"
-    output.print([released] if refusal is None else [], document)
+    with translation.override(None):
+        lines = [released, str(ROWS_STAY)] if record.operation else [released]
+    output.print(lines if refusal is None else [], document)
     if refusal is not None:
         raise CommandError(f"{alias}: {record.pk} is not released. {_explain(refusal, record)}")
 

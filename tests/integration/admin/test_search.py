@@ -287,7 +287,7 @@ class TestStory:
                 "Sent to another page",
                 "We are still checking",
             ),
-            (lambda user: answered(user, status=202), "Answered without a result", "We are still checking"),
+            (lambda user: answered(user, status=202), "Accepted, and perhaps still open", "We are still checking"),
             (
                 lambda user: answered(user, status=200, response_headers=[], response_body=None),
                 "Answered without a result",
@@ -311,6 +311,15 @@ class TestStory:
                 page = text(support.get(page_of(key)))
                 assert re.search(rf"{re.escape(title)} Tell them: [^:]*{re.escape(tell)}", page)
                 key.delete()
+
+    @pytest.mark.parametrize("status", [400, 409, 410, 422])
+    def test_after_a_refusal_other_than_402_support_looks_at_the_payments_first(self, support, alice, status):
+        answered(alice, key="paid yesterday", claimed_at=timezone.now() - timedelta(hours=20), fingerprint=b"other")
+        page = text(support.get(page_of(answered(alice, status=status))))
+        assert "Refused Tell them: We are still checking" in page
+        assert "Look at the payments first." in page
+        assert "Declined" not in page
+        assert "from the beginning" not in page
 
     def test_it_tells_what_happened_in_order(self, support):
         steps = [
