@@ -1,12 +1,13 @@
-"""The function ``send`` of docs/how-to/clients.md orders once, whatever becomes of a response."""
+"""The functions ``send`` and ``pay`` of docs/how-to/clients.md order once, whatever becomes of a response."""
 
 from __future__ import annotations
 
 import subprocess
 
 import pytest
-from django.contrib.auth.models import Group
+from django.contrib.auth.models import Group, User
 
+from example_project.payments.models import Order
 from tests.support.browser import browsing, find_program
 from tests.support.fixtures import committed, quick_flush
 from tests.support.servers import served
@@ -38,12 +39,16 @@ def browser(committed, opened):
     return opened
 
 
-def order(browser, *, version=1, method=None, **cookies):
-    """Order the cart in a new tab. Return the status, or that of the error, and the number of orders by then."""
+def open_tab(browser, cookies):
     browser.change_tab("/cart/")
     browser.driver.delete_all_cookies()
     for name, value in cookies.items():
         browser.driver.add_cookie({"name": name, "value": str(value)})
+
+
+def order(browser, *, version=1, method=None, **cookies):
+    """Order the cart in a new tab. Return the status, or that of the error, and the number of orders by then."""
+    open_tab(browser, cookies)
     ordering = """
         const [version, method, done] = arguments;
         import("/send.js")
@@ -75,3 +80,64 @@ def test_an_edit_after_a_lost_response_orders_nothing_however_often_it_is_sent(b
 @pytest.mark.parametrize("refusal", [402, 409])
 def test_the_attempt_after_a_recorded_refusal_has_a_new_key(browser, refusal):
     assert [order(browser, refusal=refusal), order(browser)] == [(f"error {refusal}", 0), (201, 1)]
+
+
+@pytest.fixture
+def unpaid(committed):
+    return Order.objects.create(owner=User.objects.create(username="ann"), amount=500)
+
+
+def press_pay(browser, *tokens, **cookies):
+    """Press Pay in a new tab, once for each token and without waiting. Return the statuses and the charges by then."""
+    open_tab(browser, cookies)
+    paying = """
+        const [tokens, done] = arguments;
+        const read = (sent) => sent.then(({ status }) => status, (error) => error.response?.status ?? `${error}`);
+        import("/pay.js").then(({ pay }) => Promise.all(tokens.map((token) => read(pay("/pay/", token))))).then(done);
+    """
+    return sorted(browser.driver.execute_async_script(paying, tokens)), Group.objects.count()
+
+
+def fail_at_3d_secure():
+    """Reopen the order, as the webhook does once the payment can no longer succeed."""
+    assert Order.objects.filter(status="paying").update(status="open")
+
+
+@pytest.mark.parametrize("status", [202, 201])
+def test_another_card_pays_once_after_3d_secure_has_failed(browser, unpaid, status):
+    assert press_pay(browser, f"waits for {status}") == ([status], 0)
+    assert press_pay(browser, "card of a second tab") == ([409], 0)
+    fail_at_3d_secure()
+    assert press_pay(browser, "another card") == ([201], 1)
+    assert press_pay(browser, "card after a reload") == ([409], 1)
+
+
+def test_another_card_pays_although_the_browser_never_saw_the_response_to_the_first(browser, unpaid):
+    assert press_pay(browser, "waits for 202", instead=401) == ([401], 0)
+    fail_at_3d_secure()
+    assert press_pay(browser, "another card") == ([201], 1)
+
+
+def test_a_double_click_on_pay_charges_once(browser, unpaid):
+    assert press_pay(browser, "card", "card") == ([201, 409], 1)
+
+
+def test_the_retry_of_one_press_of_pay_gets_the_response_that_a_gateway_has_lost(browser, unpaid):
+    assert press_pay(browser, "card", instead=502) == ([201], 1)
+
+
+@pytest.mark.parametrize("status", [202, 201])
+def test_send_pays_with_another_card_once_the_server_has_changed_the_version(browser, unpaid, status):
+    sending = """
+        const [token, version, done] = arguments;
+        import("/send.js")
+          .then(({ send }) => send("/pay/", { token }, "order 7", version))
+          .then(({ status }) => done(status), (error) => done(error.response?.status ?? `${error}`));
+    """
+
+    def send(token, version):
+        return browser.driver.execute_async_script(sending, token, version), Group.objects.count()
+
+    assert send(f"waits for {status}", 1) == (status, 0)
+    fail_at_3d_secure()
+    assert [send("another card", 1), send("another card", 2), send("another card", 2)] == [(422, 0), (201, 1), (201, 1)]
