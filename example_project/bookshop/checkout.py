@@ -16,20 +16,18 @@ from urllib.parse import urljoin
 
 import stripe
 from celery import shared_task
-from django.conf import settings
 from django.urls import reverse
 
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Declined, Op, operation
-from django_idempotency.stripe import Stripe
 from django_idempotency.tasks import IdempotentTask
 
 from . import orders
+from .account import STRIPE
 from .models import Order, Product
+from .settling import settle_order
 
 logger = logging.getLogger(__name__)
-
-STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})
 
 PRICE = 2000
 """The price of a book, and of a month in the club, in euro cents."""
@@ -62,18 +60,11 @@ def start_checkout(op: Op, *, owner: int, product: str, site: str) -> Answer:
 
 
 def expire_left_session(order: Order) -> None:
-    """Close a session that waits for the customer, so that another one can begin."""
-    if order.status != "paying" or order.session is None:
-        return
-    sessions = STRIPE.client.v1.checkout.sessions
+    """End an attempt that waits for the customer, so that another one can begin."""
     try:
-        session = sessions.retrieve(order.session)
-        if session.status == "open":
-            session = sessions.expire(session.id)
+        settle_order(order, may_cancel=True)
     except stripe.StripeError:
-        logger.exception("Order %s keeps its session, which may still be paid.", order.pk)
-        return
-    orders.record_session(session.to_dict())
+        logger.exception("Order %s keeps its attempt, which may still succeed.", order.pk)
 
 
 def describe_session(order: str, order_page: str) -> dict[str, Any]:
@@ -90,20 +81,27 @@ def describe_session(order: str, order_page: str) -> dict[str, Any]:
 
 
 @shared_task(base=IdempotentTask, autoretry_for=(Exception,), give_up_after=timedelta(hours=13))
-@once(key="{order}:{month}")
+@once(key=orders.make_renewal_key)
 @operation("bookshop.renew", systems=STRIPE.systems, give_up_after=timedelta(hours=12))
 def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer:
-    is_new = op.phase("begin", lambda: orders.begin_renewal(order, month))
-    if not is_new:  # A unique row remembers the month after its key has expired.
-        return op.finish(lambda: None, status=200)
+    attempt = op.derived_key("charge")
+    has_begun = op.phase("begin", lambda: orders.begin(orders.bill_month(order, month), attempt))
+    bill = Order.objects.get(renewal__order=order, renewal__month=month)
+    if not has_begun:
+        return op.finish(lambda: None, status=200 if bill.status == "paid" else 202)
     params = describe_charge(customer, card)
     params["metadata"] = {"renews": order}
     try:
         intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined as declined:
         code = declined.result["code"]
-        return op.finish(lambda: {"code": code}, status=402)
-    return op.finish(lambda: orders.record_intent(intent))
+
+        def record_decline() -> dict[str, str]:
+            orders.fail(bill.pk, attempt)
+            return {"code": code}
+
+        return op.finish(record_decline, status=402)
+    return finish_with_intent(op, intent)
 
 
 @operation("bookshop.charge_promptly", systems=STRIPE.systems)
@@ -122,13 +120,25 @@ def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
 
     is_late = op.phase("is late", lambda: orders.find_age(order) > timedelta(minutes=15))
     if not is_late:
-        with suppress(Declined):
-            STRIPE.call(op, "capture", intents.capture, intent["id"])
-            return op.finish(lambda: orders.record_payment(order, intent["id"]))
+        with suppress(Declined):  # Stripe captures only an intent that has the status requires_capture.
+            captured = STRIPE.call(op, "capture", intents.capture, intent["id"])
+            return finish_with_intent(op, captured)
 
-    with suppress(Declined):  # The hold has ended already.
-        STRIPE.call(op, "cancel", intents.cancel, intent["id"], keep_trying=True)
-    return op.finish(lambda: orders.fail(order, attempt), status=402)
+    try:
+        intent = STRIPE.call(op, "cancel", intents.cancel, intent["id"], keep_trying=True)
+    except Declined:  # The intent is canceled already, or it is processing, or it has succeeded.
+        intent = intents.retrieve(intent["id"]).to_dict()
+    return finish_with_intent(op, intent)
+
+
+def finish_with_intent(op: Op, intent: dict[str, Any]) -> Answer:
+    if intent["status"] == "succeeded":
+        status = 201
+    elif orders.has_intent_failed(intent):
+        status = 402
+    else:
+        status = 202
+    return op.finish(lambda: orders.record_intent(intent), status=status)
 
 
 def describe_charge(customer: str, card: str) -> dict[str, Any]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from . import orders
-from .checkout import STRIPE
+from .account import STRIPE
+
+logger = logging.getLogger(__name__)
 
 
 def handle_event(event: dict[str, Any]) -> None:
@@ -13,12 +16,17 @@ def handle_event(event: dict[str, Any]) -> None:
         case "checkout.session.completed" | "checkout.session.async_payment_succeeded" | "checkout.session.expired":
             orders.record_session(event["data"]["object"])
         case "checkout.session.async_payment_failed":
-            orders.record_session(event["data"]["object"], has_failed=True)
+            session = event["data"]["object"]
+            # An order with a subscription stays "paying" until settle_order has canceled that subscription.
+            orders.record_session(session, has_failed=session["mode"] == "payment")
         case "invoice.paid":
             invoice = event["data"]["object"]
             orders.record_invoice(invoice, list_lines(invoice))
-        case "payment_intent.succeeded":
+        case "payment_intent.succeeded" | "payment_intent.payment_failed" | "payment_intent.canceled":
             orders.record_intent(event["data"]["object"])
+        case "charge.dispute.created":
+            dispute = event["data"]["object"]
+            logger.error("The payment %s is disputed. See %s at Stripe.", dispute["payment_intent"], dispute["id"])
     STRIPE.answer(event)
 
 

@@ -4,6 +4,7 @@ from uuid import uuid4
 
 from django.conf import settings
 from django.db import models
+from django.utils import timezone
 
 
 def make_order_id() -> str:
@@ -13,6 +14,7 @@ def make_order_id() -> str:
 class Product(models.TextChoices):
     BOOK = "book", "One book"
     CLUB = "club", "The book club"
+    MONTH = "month", "One month of the book club"
 
 
 class Order(models.Model):
@@ -20,8 +22,13 @@ class Order(models.Model):
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     product = models.CharField(max_length=20, choices=Product.choices)
     status = models.CharField(max_length=20, default="open", help_text="open, paying, failed or paid")
-    attempt = models.CharField(max_length=36, blank=True, default="", help_text="The latest attempt to pay it.")
+    attempt = models.CharField(
+        max_length=36, blank=True, default="", db_index=True, help_text="The latest attempt to pay it."
+    )
+    begun_at = models.DateTimeField(default=timezone.now, help_text="When that attempt began.")
     session = models.CharField(max_length=255, null=True, unique=True, help_text="The session of that attempt.")
+    intent = models.CharField(max_length=255, blank=True, default="", help_text="Its intent, if it has no session.")
+    failures = models.PositiveIntegerField(default=0, help_text="How many attempts have ended without a payment.")
     paid_by = models.CharField(max_length=255, blank=True, default="", help_text="The id of its first payment.")
     paid_until = models.DateTimeField(null=True, help_text="The end of the last paid period of its subscription.")
     created_at = models.DateTimeField(auto_now_add=True)
@@ -48,10 +55,13 @@ class Credit(models.Model):
 
 
 class Renewal(models.Model):
-    """A month that the shop has begun to charge by itself, without a subscription at Stripe."""
+    """A month that the shop charges by itself, without a subscription at Stripe."""
 
     order = models.ForeignKey(Order, on_delete=models.PROTECT, related_name="renewals")
     month = models.CharField(max_length=7)
+    bill = models.OneToOneField(
+        Order, null=True, on_delete=models.PROTECT, related_name="renewal", help_text="The order that pays the month."
+    )
 
     class Meta:
         constraints = (models.UniqueConstraint(fields=["order", "month"], name="one_renewal_a_month"),)

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from django.db import transaction
-from django.db.models import Q
+from django.db.models import F, Q
 from django.utils import timezone
 
 from .models import Credit, Order, Product, Renewal, Shipment
@@ -18,12 +18,18 @@ logger = logging.getLogger(__name__)
 def begin(pk: str, attempt: str) -> bool:
     """Return False if the order is paid or being paid."""
     payable = Order.objects.filter(pk=pk, status__in=["open", "failed"])
-    return bool(payable.update(status="paying", attempt=attempt, session=None))
+    return bool(payable.update(status="paying", attempt=attempt, begun_at=timezone.now(), session=None, intent=""))
 
 
 def fail(pk: str, attempt: str) -> None:
     """Let the customer try again. Call this only if the attempt can no longer succeed."""
-    Order.objects.filter(pk=pk, status="paying", attempt=attempt).update(status="failed")
+    Order.objects.filter(pk=pk, status="paying", attempt=attempt).update(status="failed", failures=F("failures") + 1)
+
+
+def change_product(pk: str, product: str) -> bool:
+    """Return False if the order is paid or being paid, or is the bill of a month."""
+    editable = Order.objects.filter(pk=pk, status__in=["open", "failed"]).exclude(product=Product.MONTH)
+    return bool(editable.update(product=product))
 
 
 @transaction.atomic
@@ -37,6 +43,8 @@ def record_payment(pk: str | None, payment: str) -> None:
         order.save()
         if order.product == Product.BOOK:
             Shipment.objects.create(order=order)
+        elif order.product == Product.MONTH:
+            Credit.objects.get_or_create(order=order.renewal.order, paid_by=payment)
     elif order.paid_by != payment:
         logger.error("Order %s was paid a second time. Refund %s, and cancel any subscription of it.", pk, payment)
 
@@ -62,10 +70,7 @@ def record_invoice(invoice: dict[str, Any], lines: list[dict[str, Any]]) -> None
     period_ends = [line["period"]["end"] for line in lines if line["amount"] > 0]
     if not period_ends:
         return
-    parent = invoice["parent"] or {}
-    subscription = parent.get("subscription_details") or {}
-    metadata = subscription.get("metadata") or {}
-    order = Order.objects.select_for_update().filter(pk=metadata.get("order")).first()
+    order = Order.objects.select_for_update().filter(pk=read_order_id(invoice)).first()
     if order is None:
         logger.error("The payment %s belongs to no order.", invoice["id"])
         return
@@ -75,22 +80,68 @@ def record_invoice(invoice: dict[str, Any], lines: list[dict[str, Any]]) -> None
         order.save()
 
 
-def begin_renewal(pk: str, month: str) -> bool:
-    """Return ``False`` if the month was begun before. Unlike a key, its row never expires."""
-    _, is_new = Renewal.objects.get_or_create(order_id=pk, month=month)
-    return is_new
+def read_order_id(invoice: dict[str, Any]) -> str | None:
+    parent = invoice["parent"] or {}
+    subscription = parent.get("subscription_details") or {}
+    metadata = subscription.get("metadata") or {}
+    return metadata.get("order")
 
 
+@transaction.atomic
+def bill_month(pk: str, month: str) -> str:
+    """Return the id of the order that pays this month of a membership. The first call creates it."""
+    membership = Order.objects.select_for_update().get(pk=pk)
+    renewal, is_new = Renewal.objects.get_or_create(order=membership, month=month)
+    if is_new:
+        renewal.bill = Order.objects.create(owner=membership.owner, product=Product.MONTH)
+        renewal.save()
+    return Order.objects.get(renewal=renewal).pk
+
+
+def make_renewal_key(*, order: str, month: str, **others: str) -> str:
+    """Return a key that stays the same until an attempt to pay the month has failed."""
+    bill = Order.objects.filter(renewal__order=order, renewal__month=month).first()
+    if bill is None or bill.failures == 0:
+        return f"{order}:{month}"
+    return f"{order}:{month}:{bill.failures}"
+
+
+def has_intent_failed(intent: dict[str, Any]) -> bool:
+    """Only for an intent whose client secret nobody has got. With the secret, a declined intent can still be paid."""
+    if intent["status"] == "requires_payment_method":
+        return bool(intent.get("last_payment_error"))  # A new intent has the same status.
+    return bool(intent["status"] == "canceled")
+
+
+@transaction.atomic
 def record_intent(intent: dict[str, Any]) -> None:
-    """Book the charge of a saved card. The intents of sessions and invoices lack this metadata, and are skipped."""
-    if intent["status"] != "succeeded":
+    """Record the charge of a saved card. The intents of sessions and invoices lack this metadata, and are skipped."""
+    metadata = intent["metadata"]
+    if "pays" not in metadata and "renews" not in metadata:
         return
+    order = Order.objects.select_for_update().filter(attempt=metadata.get("idempotency_key")).first()
+    if order is None:
+        if intent["status"] == "succeeded":
+            record_unexpected_intent(intent)
+    elif intent["status"] == "succeeded":
+        record_payment(order.pk, intent["id"])
+    elif has_intent_failed(intent):
+        fail(order.pk, order.attempt)
+    else:
+        order.intent = intent["id"]
+        order.save()
+
+
+def record_unexpected_intent(intent: dict[str, Any]) -> None:
+    """Book a payment that is no order's latest attempt, such as a declined intent that staff have confirmed again."""
     metadata = intent["metadata"]
     if "pays" in metadata:
         record_payment(metadata["pays"], intent["id"])
-    elif Order.objects.filter(pk=metadata.get("renews")).exists():
-        Credit.objects.get_or_create(paid_by=intent["id"], order_id=metadata["renews"])
-    elif "renews" in metadata:
+    elif Order.objects.filter(pk=metadata["renews"]).exists():
+        _, is_new = Credit.objects.get_or_create(paid_by=intent["id"], order_id=metadata["renews"])
+        if is_new:
+            logger.error("The payment %s renews order %s, but no month waits for it.", intent["id"], metadata["renews"])
+    else:
         logger.error("The payment %s belongs to no order.", intent["id"])
 
 

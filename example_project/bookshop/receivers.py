@@ -11,6 +11,7 @@ from djstripe.models import Event
 from .events import handle_event
 
 
+@djstripe_receiver("charge.dispute.created")
 @djstripe_receiver("checkout.session.completed")
 @djstripe_receiver("checkout.session.async_payment_succeeded")
 @djstripe_receiver("checkout.session.async_payment_failed")

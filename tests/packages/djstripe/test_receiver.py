@@ -64,3 +64,20 @@ def test_an_event_from_djstripe_answers_an_open_call(shop):
     shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="card")
     assert shop.stripe.posts == ["payment_intent"]
     assert Credit.objects.count() == 1
+
+
+def test_djstripe_reopens_a_month_whose_saved_debit_has_failed(shop):
+    order = Order.objects.create(owner=shop.user, product="club")
+    shop.checkout.renew(order=order.pk, month="2027-01", customer="cus_1", card="sepa")
+    (debit,) = shop.stripe.all("payment_intent")
+    shop.stripe.advance(debit, "payment_failed")
+    shop.deliver()
+    assert Order.objects.get(product="month").status == "failed"
+
+
+def test_djstripe_reports_a_dispute(shop, caplog):
+    session = shop.start()
+    shop.stripe.complete(session)
+    shop.stripe.dispute(shop.stripe.objects[session["payment_intent"]])
+    shop.deliver()
+    assert f"The payment {session['payment_intent']} is disputed" in caplog.text

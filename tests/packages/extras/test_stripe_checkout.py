@@ -23,8 +23,8 @@ from django_idempotency.testing.operations import let_time_pass, recover_operati
 from example_project.bookshop.models import Credit, Order, Shipment
 from tests.integration.tasks.test_idempotent_task import worker
 
+from . import stripe_export
 from .bookshop_fixtures import shop
-from .stripe_export import reconcile
 from .stripe_stand_in import error
 
 __all__ = ["shop", "worker"]
@@ -34,6 +34,15 @@ pytestmark = pytest.mark.full
 BUSY = error(429, "rate_limit")
 JANUARY, FEBRUARY, MARCH = (datetime(2027, month, 15, tzinfo=timezone.utc) for month in (1, 2, 3))
 BY_SESSION = ("--column=Checkout Session ID", "--field=bookshop.Order.paid_by")
+
+
+def reconcile(stand_in, *arguments):
+    """The export has a session's payment in the row of that session, so its intent gets no second row."""
+
+    def list_exported(kind, **fields):
+        return [each for each in stand_in.all(kind, **fields) if each not in stand_in.session_intents.values()]
+
+    return stripe_export.reconcile(Mock(all=list_exported), *arguments)
 
 
 def assert_order(status, *, shipments):

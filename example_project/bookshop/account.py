@@ -1,0 +1,9 @@
+"""The shop's account at Stripe."""
+
+from __future__ import annotations
+
+from django.conf import settings
+
+from django_idempotency.stripe import Stripe
+
+STRIPE = Stripe(settings.STRIPE_API_KEY, base_addresses={"api": settings.STRIPE_URL})

@@ -1,0 +1,176 @@
+"""The guide to Checkout: payments that stay open, a changed cart, and disputes."""
+
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from django.contrib.auth.models import User
+from django.core.management import call_command
+from django.db.models import F
+
+from django_idempotency.testing.operations import run_operation
+from example_project.bookshop.models import Order, Shipment
+
+from .bookshop_fixtures import shop
+from .stripe_stand_in import error
+
+__all__ = ["shop"]
+
+pytestmark = pytest.mark.full
+
+
+def run_job(**age):
+    Order.objects.update(begun_at=F("begun_at") - timedelta(**age))
+    call_command("settle_bookshop")
+
+
+def read_status():
+    return Order.objects.get().status
+
+
+def change(shop, product):
+    return shop.browser.post(f"/bookshop/orders/{Order.objects.get().pk}/change/", {"product": product})
+
+
+def test_the_job_expires_a_left_session_only_after_an_hour(shop):
+    session = shop.start()
+    run_job(minutes=59)
+    assert (session["status"], read_status()) == ("open", "paying")
+    run_job(minutes=2)
+    assert (session["status"], read_status()) == ("expired", "failed")
+
+
+def test_the_job_ships_an_order_whose_events_never_come(shop):
+    shop.stripe.complete(shop.start())
+    run_job()
+    assert (read_status(), Shipment.objects.count()) == ("paid", 1)
+
+
+@pytest.mark.parametrize("product", ["book", "club"])
+@pytest.mark.parametrize(("succeeds", "status"), [(True, "paid"), (False, "failed")])
+def test_the_job_waits_for_a_debit_and_then_records_its_end(shop, caplog, product, succeeds, status):
+    session = shop.start(product)
+    shop.stripe.complete(session, "unpaid")
+    run_job(days=14)
+    assert read_status() == "paying"
+    shop.stripe.end_debit(session, succeeds)
+    run_job()
+    assert read_status() == status
+    assert len(shop.stripe.all("subscription", status="active")) == (product == "club" and succeeds)
+    assert "ERROR" not in caplog.text
+
+
+@pytest.mark.parametrize("fault", ["lost request", "lost answer"])
+def test_an_order_whose_debit_has_failed_reopens_only_when_its_subscription_is_canceled(shop, fault):
+    session = shop.start("club")
+    shop.stripe.complete(session, "unpaid")
+    shop.stripe.end_debit(session, succeeds=False)
+    shop.deliver()
+    shop.stripe.faults["delete"] = [fault] * 3
+    shop.stripe.faults["retrieve"] = [error(429)]
+    run_job()
+    assert read_status() == "paying"
+    for _ in range(4):
+        run_job()
+    assert (read_status(), shop.stripe.all("subscription", status="active")) == ("failed", [])
+
+
+def test_an_order_that_stripe_does_not_know_is_logged_and_keeps_no_other_open(shop, caplog):
+    Order.objects.create(pk="0", owner=shop.user, product="book", status="paying", session="cs_unknown")
+    shop.stripe.complete(shop.start())
+    run_job()
+    assert Shipment.objects.count() == 1
+    assert "The payment of order 0 could not be settled" in caplog.text
+
+
+def test_the_job_reports_a_debit_that_is_still_open_after_15_days(shop, caplog):
+    shop.stripe.complete(shop.start(), "unpaid")
+    run_job(days=15, minutes=1)
+    assert "has been paying since" in caplog.text
+
+
+def test_the_job_reports_an_attempt_without_a_session_after_a_day_and_leaves_it(shop, caplog):
+    shop.stripe.faults["session"] = ["lost answer"]
+    shop.submit()
+    run_job(hours=23)
+    assert "has been paying since" not in caplog.text
+    run_job(hours=2)
+    assert "has been paying since" in caplog.text
+    assert read_status() == "paying"
+
+
+def test_the_job_records_a_paid_invoice_whose_event_is_lost_and_skips_those_of_other_sales(shop, caplog):
+    shop.start("club")
+    end = datetime(2027, 2, 15, tzinfo=timezone.utc)
+    shop.stripe.pay_invoice("subscription_cycle", (2000, end))
+    shop.stripe.pay_invoice("subscription_cycle", (2000, end + timedelta(days=28)))["status"] = "open"
+    shop.stripe.pay_invoice("manual", (2000, end))["parent"] = None
+    call_command("settle_bookshop", "--invoices")
+    assert Order.objects.get().paid_until == end
+    assert "ERROR" not in caplog.text
+
+
+def test_a_change_of_the_cart_expires_the_session_of_the_old_one(shop):
+    session = shop.start()
+    assert b"Change the order" in shop.browser.get(session["success_url"]).content
+    assert change(shop, "club").status_code == 302
+    assert (session["status"], Order.objects.get().product) == ("expired", "club")
+
+
+@pytest.mark.parametrize("payment_status", ["paid", "unpaid", None], ids=["paid", "debit", "Stripe fails"])
+def test_the_cart_stays_while_its_session_is_paid_or_may_be_paid(shop, payment_status):
+    session = shop.start()
+    if payment_status:
+        shop.stripe.complete(session, payment_status)
+    else:
+        shop.stripe.faults["expire"] = [error(429)]
+    response = change(shop, "club")
+    assert (response.status_code, Order.objects.get().product) == (409, "book")
+    assert b"cannot be changed" in response.content
+
+
+def test_an_invalid_change_or_that_of_a_stranger_expires_nothing(shop):
+    session = shop.start()
+    assert change(shop, "month").status_code == 400
+    shop.browser.force_login(User.objects.create(username="bob"))
+    assert change(shop, "club").status_code == 404
+    assert session["status"] == "open"
+
+
+def test_a_debit_that_comes_back_is_reported_and_its_order_stays_paid(shop, caplog):
+    session = shop.start()
+    shop.stripe.complete(session, "unpaid")
+    shop.stripe.end_debit(session, succeeds=True)
+    shop.stripe.dispute(shop.stripe.objects[session["payment_intent"]])
+    shop.deliver()
+    assert f"The payment {session['payment_intent']} is disputed" in caplog.text
+    assert read_status() == "paid"
+
+
+def charge_promptly(shop, card):
+    order = Order.objects.create(owner=shop.user, product="book")
+    return run_operation(shop.checkout.charge_promptly, order=order.pk, customer="cus_1", card=card).status
+
+
+@pytest.mark.parametrize(
+    ("card", "answer", "intent", "status"),
+    [
+        ("card", 201, "succeeded", "paid"),
+        ("declined", 402, "requires_payment_method", "failed"),
+        ("3ds", 402, "requires_payment_method", "failed"),
+        ("app", 402, "canceled", "failed"),
+        ("sepa", 202, "processing", "paying"),
+    ],
+)
+def test_a_prompt_charge_reopens_its_order_only_if_the_intent_cannot_succeed(shop, card, answer, intent, status):
+    assert charge_promptly(shop, card) == answer
+    assert ([each["status"] for each in shop.stripe.all("payment_intent")], read_status()) == ([intent], status)
+
+
+def test_a_prompt_charge_that_staff_have_captured_meanwhile_pays_its_order(shop):
+    def capture_in_the_dashboard():
+        for intent in shop.stripe.all("payment_intent", status="requires_capture"):
+            shop.stripe.advance(intent, "succeeded")
+
+    shop.stripe.before_answer = capture_in_the_dashboard
+    assert charge_promptly(shop, "card") == 201
+    assert (read_status(), Shipment.objects.count()) == ("paid", 1)
