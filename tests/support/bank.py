@@ -32,8 +32,11 @@ class Bank(ThreadingHTTPServer):
 
     def reset(self):
         self.payments, self.by_key, self.cancelled, self.keys_sent = [], {}, set(), []
-        self.faults = []
-        """What the next requests to pay or cancel meet: "lost request", "lost answer", or an HTTP status."""
+        self.refunds, self.faults = [], []
+        """What the next requests meet: "lost request", "lost answer", or an HTTP status.
+
+        A new refund can also meet "declined refund" or "slow refund".
+        """
         self.decline_status = 402
         self.search_lags = self.search_is_down = False
 
@@ -48,7 +51,12 @@ class Bank(ThreadingHTTPServer):
             return None
         if isinstance(fault, int):
             return fault, {}
-        response = self.cancel(path.split("/")[2]) if path.endswith("/cancel") else self.pay(key, json.loads(body))
+        if path.endswith("/cancel"):
+            response = self.cancel(path.split("/")[2])
+        elif path == "/refunds":
+            response = self.refund(key, json.loads(body), fault)
+        else:
+            response = self.pay(key, json.loads(body))
         return None if fault == "lost answer" else response
 
     def pay(self, key, asked):
@@ -64,6 +72,15 @@ class Bank(ThreadingHTTPServer):
             self.payments.append(self.by_key[key])
         payment = self.by_key[key]
         return (self.decline_status if payment["status"] == self.failed else 201), payment
+
+    def refund(self, key, asked, fault):
+        """It refunds a payment as often as it is asked to, so that only the shop can prevent a second refund."""
+        if key not in self.by_key:
+            _, payment = self.retrieve(asked["payment"])
+            status = {"declined refund": "failed", "slow refund": "pending"}.get(fault, "succeeded")
+            self.by_key[key] = {"key": key, "amount": payment["amount"], "status": status}
+            self.refunds.append(self.by_key[key])
+        return 201, self.by_key[key]
 
     def cancel(self, reference):
         found = [payment for payment in self.payments if payment["reference"] == reference]

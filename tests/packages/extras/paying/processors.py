@@ -1,87 +1,345 @@
 """The recipes for any processor, as the docs print them, with what the docs leave to their reader."""
 
+from dataclasses import dataclass
+from datetime import timedelta
 from types import SimpleNamespace
+from typing import Any
+from uuid import uuid4
 
 from django import forms
+from django.contrib.admin import AdminSite
+from django.db.models import F
+from django.http import HttpResponse
 
+from django_idempotency import IdempotencyError, functions
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import Declined, Happened
 from django_idempotency.operations.definitions import registry
 from django_idempotency.outbound import send_request
-from example_project.payments import models as payments_models
+from example_project.payments import billing, ledger
+from example_project.payments.factories import AccountFactory, SubscriptionFactory
+from example_project.payments.models import CardPayment, Order, Subscription
 
 from . import banks
-from .shop import Shop
+from .customer import Customer
+from .shop import PRICE, RefundDesk, Shop
 from .visit import MovedTwice
 
+GUIDE = "docs/how-to/processors.md"
+FORMS = "docs/how-to/forms.md"
+TUTORIAL = "docs/tutorial/card-payments.md"
+ROUTE = "orders/<pk>/pay/"
+CARDS_WITHOUT_DEBITS = ("good", "good", "declined")
+"""For the processors of the tutorial and the example, which answer each payment at once."""
 
-def paste_orders(project):
-    if not project.release:
-        project.paste("orders", project.find_block("docs/how-to/processors.md", "# shop/orders.py"))
+
+class Processor(banks.Processor):
+    def look_up(self, key):
+        """A person enters what the call would have returned, which may be a pending payment."""
+        for found in self.server.payments + self.server.refunds:
+            if found["key"] == key:
+                return Happened(found, declined=found["status"] == self.server.failed)
+        return Happened({}, declined=True)
+
+
+# The guide, and the form that builds on it
+
+
+@dataclass
+class GuideShop(Shop):
+    model: Any = Order
+    app: Any = None
+
+    def list_own_actions(self, visit):
+        def change_the_cart():
+            self.app.carts.add_to_cart(visit.order.pk, SimpleNamespace(price=100))
+
+        return {change_the_cart: 2}
+
+    def run_jobs(self):
+        self.app.jobs.settle_payments()
+
+    def read_status(self, order):
+        """Also check that staff find the order for exactly as long as it is being paid."""
+        status = super().read_status(order)
+        assert self.app.reports.find_unsettled_orders(timedelta(0)).exists() == (status == "paying")
+        return status
+
+
+def paste_guide(project, *, with_void=False):
+    lines = SimpleNamespace(objects=SimpleNamespace(create=lambda **fields: None))
+    project.add("models", SimpleNamespace(Order=Order, Line=lines))
+    for name in ("orders", "carts", "operations", "jobs", "reports"):
+        code = project.find_block(GUIDE, f"# shop/{name}.py")
+        if name == "operations" and with_void:
+            code = project.find_block(GUIDE, "def cancel_payment") + code
+            code = code.replace("resolver=find_payment", "resolver=find_payment, void=cancel_payment")
+        project.paste(name, code)
 
 
 def any_processor(project, *, with_void=False):
-    page = "docs/how-to/processors.md"
-    paste_orders(project)
-    code = project.find_block(page, "# shop/operations.py")
-    if with_void:
-        code = project.find_block(page, "def cancel_payment") + code
-        code = code.replace("resolver=find_payment", "resolver=find_payment, void=cancel_payment")
-    project.paste("operations", code)
-    views = project.paste("views", project.find_block(page, "# shop/views.py"))
-    project.serve(views.payments if project.release else views.pay_order)
-    return Shop(banks.Processor(project.processor), has_orders=not project.release)
+    paste_guide(project, with_void=with_void)
+    project.serve(project.paste("views", project.find_block(GUIDE, "# shop/views.py")).pay_order, ROUTE)
+    return GuideShop(Processor(project.processor), app=project.app)
 
 
 def any_processor_with_void(project):
     return any_processor(project, with_void=True)
 
 
-def form(project):
-    class PaymentForm(forms.Form):
-        card = forms.CharField()
-        if project.release:
-            amount = forms.IntegerField()
+def any_processor_without_orders(project):
+    project.paste("operations", project.find_block(GUIDE, "# shop/operations.py"))
+    project.serve(project.paste("views", project.find_block(GUIDE, "# shop/views.py")).payments, ROUTE)
+    return Shop(Processor(project.processor), model=Order, has_orders=False)
+
+
+def make_sdk(project):
+    """Return the ``processor`` that the guide to forms describes."""
+
+    def post(path, body, key, timeout):
+        options = {"json": body, "headers": {"Idempotency-Key": key}, "timeout": timeout, "declined": [402]}
+        return send_request(project.client, "POST", path, **options).json()
 
     def charge(amount, card, *, key, timeout):
-        body = {"amount": amount, "token": card, "reference": key}
-        options = {"json": body, "headers": {"Idempotency-Key": key}, "timeout": timeout, "declined": [402]}
-        return send_request(project.client, "POST", "/payments", **options).json()
+        return post("/payments", {"amount": amount, "token": card, "reference": key}, key, timeout)
 
-    paste_orders(project)
-    names = {"PaymentForm": PaymentForm, "processor": SimpleNamespace(charge=charge)}
-    if project.release:
-        names |= {"record": lambda charge: None, "redirect": None}
-    code = project.find_block("docs/how-to/forms.md", "def pay(request").replace('redirect("thanks")', 'redirect("/")')
-    project.serve(project.paste("views", code, **names).pay)
-    cards = ("good", "good", "declined")  # That processor answers at once.
-    bank = banks.Processor(project.processor)
-    return Shop(bank, token_field="card", is_form=True, cards=cards, has_orders=not project.release)
+    def refund(charge, *, key, timeout):
+        made = post("/refunds", {"payment": charge}, key, timeout)
+        if made["status"] == "failed":
+            raise Declined(made)
+        if made["status"] == "pending":
+            raise RuntimeError("The refund is pending.")
+        return made
+
+    return SimpleNamespace(charge=charge, refund=refund)
+
+
+class PaymentForm(forms.Form):
+    card = forms.CharField()
+
+
+def form(project):
+    paste_guide(project)
+    code = project.find_block(FORMS, "def pay(request")
+    project.serve(project.paste("views", code, PaymentForm=PaymentForm, processor=make_sdk(project)).pay, ROUTE)
+    return GuideShop(Processor(project.processor), token_field="card", is_form=True, app=project.app)
+
+
+def form_without_orders(project):
+    class FormWithAmount(PaymentForm):
+        amount = forms.IntegerField()
+
+    names = {"PaymentForm": FormWithAmount, "processor": make_sdk(project), "record": lambda charge: None}
+    code = project.find_block(FORMS, "def pay(request").replace('redirect("thanks")', 'redirect("/")')
+    project.serve(project.paste("views", code, redirect=None, **names).pay, ROUTE)
+    options = {"token_field": "card", "is_form": True, "cards": CARDS_WITHOUT_DEBITS, "has_orders": False}
+    return Shop(Processor(project.processor), model=Order, **options)
+
+
+# The refund in the admin
+
+
+class RefundingProcessor(Processor):
+    faults = (*Processor.faults, "declined refund", "slow refund")
+
+    def list_refunds(self):
+        return [(refund["amount"], refund["status"]) for refund in self.server.refunds]
+
+    def settle(self, succeeds):
+        for refund in self.server.refunds:
+            if refund["status"] == "pending":
+                refund["status"] = "succeeded" if succeeds else "failed"
+
+    # The recipe has no webhook, so it cannot learn of these two. The guide leaves them to staff.
+
+    def refund_in_the_dashboard(self):
+        pass
+
+    def return_a_refund(self):
+        pass
+
+
+class AdminDesk(RefundDesk):
+    def place_order(self, owner):
+        _, payment = self.bank.server.pay("paid before", {"amount": PRICE, "token": "good", "reference": "order"})
+        return Order.objects.create(owner=owner, amount=PRICE, status="paid", charge=payment["id"])
+
+    def read_page(self, browser, order):
+        refunds = {"paid": [], "refunding": [(PRICE, "sending")], "refunded": [(PRICE, "succeeded")]}
+        return refunds[self.read_status(order)]
+
+    def press(self, browser, order, key, page):
+        return browser.post("/desk/", {"action": "refund", "_selected_action": [order.pk]})
+
+
+def refund_in_the_admin(project):
+    site = AdminSite()
+    project.monkeypatch.setattr("django.contrib.admin.sites.site", site)
+    project.add("models", SimpleNamespace(Order=Order))
+    project.paste("admin", project.find_block(FORMS, "# shop/admin.py"), processor=make_sdk(project))
+    # The example's URLs have the admin's other pages, which the list links to.
+    project.serve(site.get_model_admin(Order).changelist_view, "desk/")
+    return AdminDesk(RefundingProcessor(project.processor), model=Order, amount=PRICE, most_refunds=1)
+
+
+# The tutorial and the example
 
 
 def tutorial(project):
-    page = "docs/tutorial/card-payments.md"
     processor = project.processor
     processor.paid, processor.failed = "succeeded", "declined"
     processor.present = lambda found: found[0] if found else None
     project.settings.PROCESSOR = processor.address
     del registry["payments.pay_order"]  # The example has one of that name.
+    project.add("models", SimpleNamespace(Order=Order))
     for name in ("processor", "operations", "views"):
-        project.paste(name, project.find_block(page, f"# payments/{name}.py"))
-    project.serve(project.app.views.OrderViewSet.as_view({"post": "pay"}))
-    return Shop(banks.Processor(processor), token_field="card", cards=("good", "good", "declined"))
+        project.paste(name, project.find_block(TUTORIAL, f"# payments/{name}.py"))
+    project.serve(project.app.views.OrderViewSet.as_view({"post": "pay"}), ROUTE)
+    return Shop(Processor(processor), token_field="card", cards=CARDS_WITHOUT_DEBITS, model=Order)
 
 
-def example_project(project):
+def make_bank_of_the_example(project):
     processor = project.processor
     processor.paid, processor.failed = "succeeded", "declined"
     processor.present = lambda found: {"charges": found}
-    cards = ("good", "good", "declined")
-    return Shop(banks.Processor(processor), "/api/orders/{pk}/pay/", "card", cards=cards, model=payments_models.Order)
+    return Processor(processor)
 
 
-RECIPES = [any_processor, any_processor_with_void, form, tutorial, example_project]
-FAILING = [(any_processor, "0.6.0", MovedTwice), (form, "0.6.0", MovedTwice)]
+def example_order(project):
+    bank = make_bank_of_the_example(project)
+    return Shop(bank, "/api/orders/{pk}/pay/", "card", cards=CARDS_WITHOUT_DEBITS, model=Order)
+
+
+class CustomerWhoKeepsTheKey(Customer):
+    """Where each new key is a new payment, a client takes a new key only after a decline."""
+
+    def __init__(self, shop, seed):
+        super().__init__(shop, seed)
+        self.declined_keys = set()
+
+    def list_actions(self):
+        actions = super().list_actions()
+        del actions[self.pay_in_two_tabs]
+        return actions
+
+    def press(self, key, content):
+        response = super().press(key, content)
+        if response.status_code == 402:
+            self.declined_keys.add(key)
+        return response
+
+    def fill_in_form(self):
+        if not self.sent or self.sent[-1][0] in self.declined_keys:
+            return super().fill_in_form()
+        return self.sent[-1]
+
+    def change_the_card(self):
+        key, token = self.sent[-1][0], self.choose_token()
+        if self.press(key, token).status_code not in (409, 422):  # The key was free, and now belongs to this card.
+            self.sent[-1] = (key, token)
+
+    def pay_at_last(self):
+        if self.press(*self.sent[-1]).status_code == 402:
+            super().pay_at_last()
+
+
+@dataclass
+class AccountShop(Shop):
+    """Its "order" is an account that is to be credited once."""
+
+    cards: tuple = CARDS_WITHOUT_DEBITS
+
+    def receive(self, seed):
+        return CustomerWhoKeepsTheKey(self, seed)
+
+    def place_order(self, owner):
+        return AccountFactory(owner=owner, funds=0)
+
+    def read_price(self, account):
+        return PRICE
+
+    def read_status(self, account):
+        statuses = set(account.card_payments.values_list("status", flat=True))
+        if "reserved" in statuses:
+            return "paying"
+        return "paid" if "authorised" in statuses else "open"
+
+    def press(self, browser, account, key, token):
+        body = {"account": account.pk, "amount": PRICE, "currency": account.currency, "card": token}
+        return browser.post(self.url.format(pk=account.pk), body, "application/json", headers={"Idempotency-Key": key})
+
+    def check_books(self, account):
+        assert ledger.balance(account) == PRICE
+
+
+def example_card_payment(project):
+    return AccountShop(make_bank_of_the_example(project), "/api/card-payments/")
+
+
+def example_top_up(project):
+    return AccountShop(make_bank_of_the_example(project), "/api/accounts/{pk}/top-up/")
+
+
+class Subscriber(Customer):
+    def pay_at_last(self):
+        self.wait_for_days(3)
+        self.press(str(uuid4()), self.bank.make_token("good"))
+
+
+@dataclass
+class BillingShop(AccountShop):
+    """To press is to save a card, and to run the month's billing."""
+
+    has_orders: bool = False
+    bill: Any = None
+
+    def receive(self, seed):
+        return Subscriber(self, seed)
+
+    def place_order(self, owner):
+        return SubscriptionFactory(account=super().place_order(owner), amount=PRICE).account
+
+    def press(self, browser, account, key, token):
+        Subscription.objects.update(card=token)
+        ((_, outcome),) = self.bill("2026-12")
+        if isinstance(outcome, Exception) and not isinstance(outcome, IdempotencyError):
+            raise outcome
+        return HttpResponse(status=outcome.status)
+
+    def let_time_pass(self, duration):
+        CardPayment.objects.update(created_at=F("created_at") - duration, settled_at=F("settled_at") - duration)
+        if duration > timedelta(days=1):  # the example's retention
+            IdempotencyKey.objects.filter(state="sealed").delete()
+
+
+def example_billing(project):
+    module = billing
+    if project.release:
+        project.monkeypatch.delitem(functions._functions, "payments.billing")
+        code = project.read("example_project/payments/billing.py").replace("from .", "from example_project.payments.")
+        module = project.paste("billing", code)
+    return BillingShop(make_bank_of_the_example(project), bill=module.bill)
+
+
+RECIPES = [
+    any_processor,
+    any_processor_with_void,
+    form,
+    refund_in_the_admin,
+    tutorial,
+    example_order,
+    example_card_payment,
+    example_top_up,
+    example_billing,
+]
+FAILING = [
+    (any_processor_without_orders, "0.6.0", MovedTwice),
+    (form_without_orders, "0.6.0", MovedTwice),
+    (example_billing, "0.7.0", MovedTwice),
+]
 PLAYED = {
-    ("docs/how-to/processors.md", "shop.pay_order"),
-    ("docs/how-to/forms.md", "shop.pay_by_form"),
-    ("docs/tutorial/card-payments.md", "payments.pay_order"),
+    (GUIDE, "shop.pay_order"),
+    (FORMS, "shop.pay_by_form"),
+    (FORMS, "shop.refund_order"),
+    (TUTORIAL, "payments.pay_order"),
 }
