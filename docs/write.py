@@ -315,6 +315,13 @@ def code(path: str, name: str = "") -> str:
     return f"```python\n{text.strip()}\n```"
 
 
+def readme(words: str) -> str:
+    """The Python block of the README that has these words."""
+    blocks = re.findall(r"^```python\n.*?^```$", (PROJECT / "README.md").read_text("utf-8"), re.MULTILINE | re.DOTALL)
+    (found,) = (str(block) for block in blocks if words in block)
+    return found
+
+
 def space() -> str:
     """What a million requests a day take, by the measured sizes of records."""
     measured = (DOCS / "benchmark.md").read_text(encoding="utf-8")
@@ -345,6 +352,7 @@ PARTS: dict[str, Callable[..., str]] = {
     "api": api,
     "brief": brief,
     "code": code,
+    "readme": readme,
     "space": space,
     "on-screen": on_screen,
 }

@@ -3,7 +3,8 @@
 Copy from these:
 
 - ``payments/``: an API for charges and card payments. Begin with ``views.py``, then read ``operations.py``.
-- ``marketplace/``: payments, refunds and transfers through Stripe.
+- ``storefront/``: a Pay button, saved cards and refunds through Stripe.
+- ``marketplace/``: payments that the server confirms at Stripe, and transfers to sellers.
 - ``bookshop/``: Stripe's hosted Checkout, and subscriptions.
 - ``shop_settings.py`` and ``celery.py``: the configuration.
 

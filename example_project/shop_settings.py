@@ -32,6 +32,7 @@ INSTALLED_APPS = [
     "example_project.payments",
     "example_project.marketplace",
     "example_project.bookshop",
+    "example_project.storefront",
 ]
 
 MIDDLEWARE = [
@@ -108,7 +109,7 @@ WEBHOOK_SECRETS = env.dict(
 PROCESSOR_URL = env.str("PROCESSOR_URL", default="")
 PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
 
-# With a key, /marketplace/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
+# With an API key, /shop/, /marketplace/ and /bookshop/ take payments through Stripe. That needs the extra "stripe".
 STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
 STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
 STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")

@@ -28,7 +28,8 @@ def imported_shop():
         with patch.dict(load_operations()) as registry, override_settings(**account):
             import_module("example_project.bookshop.urls")
             import_module("example_project.marketplace.urls")
-            apps = ("bookshop.", "marketplace.")
+            import_module("example_project.storefront.urls")
+            apps = ("bookshop.", "marketplace.", "shop.refund", "shop.charge_saved_card")
             operations = {name: each for name, each in registry.items() if name.startswith(apps)}
         yield server, operations
 
@@ -45,6 +46,7 @@ def shop(committed, imported_shop, settings, monkeypatch):
         path("", include("example_project.urls")),
         path("bookshop/", include("example_project.bookshop.urls")),
         path("marketplace/", include("example_project.marketplace.urls")),
+        path("shop/", include("example_project.storefront.urls")),
     ]
     settings.ROOT_URLCONF = urls
     with patch.dict(load_operations(), operations):

@@ -1,51 +1,71 @@
-"""The payment in the README, as it is printed there, against the stand-in for Stripe."""
+"""The payment in the README as it is printed there, with the job of its guide, against the stand-in for Stripe."""
 
 import sys
-from datetime import timedelta
+from datetime import date, timedelta
 from functools import partial
 
 import pytest
-import stripe
 
+from django_idempotency import IdempotencyError
 from django_idempotency.stripe import Stripe
-from django_idempotency.testing import recover_operations, run_operation
-from example_project.marketplace import models
-from example_project.marketplace.models import Order
+from django_idempotency.testing import recover_operations
+from example_project.storefront import models
+from example_project.storefront.models import Invoice
 from tests.support.recipes import run_recipe
 
-from .stripe_fixtures import shared_stand_in, stand_in
+from .bookshop_fixtures import shop
+from .paying.storefront import load
+from .stripe_stand_in import error
 
-__all__ = ["shared_stand_in", "stand_in"]
+__all__ = ["shop"]
 
-pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = pytest.mark.full
+
+MONDAY, TUESDAY = date(2020, 1, 6), date(2020, 1, 7)
 
 
 @pytest.fixture
-def pay(stand_in, settings, monkeypatch, django_user_model):
+def collect(shop, settings, monkeypatch):
     settings.STRIPE_API_KEY = "sk_test_none"
-    local = partial(Stripe, base_addresses={"api": stand_in.url}, max_network_retries=0)
-    monkeypatch.setattr("django_idempotency.stripe.Stripe", local)
+    monkeypatch.setattr("django_idempotency.stripe.Stripe", partial(Stripe, base_addresses={"api": shop.stripe.url}))
     monkeypatch.setitem(sys.modules, "shop.models", models)
     recipe = run_recipe("../../README.md", "@operation", __package__="shop")
-    order = Order.objects.create(owner=django_user_model.objects.create(username="ann"), amount=1000)
-    return partial(run_operation, recipe.pay, order_id=order.pk, user_id=order.owner_id)
+    invoice = Invoice.objects.create(amount=1000, customer="cus_1")
+
+    def collect(card, day):
+        Invoice.objects.update(payment_method=card)
+        return recipe.collect(invoice_id=invoice.pk, day=day).status, Invoice.objects.get().status
+
+    return collect
 
 
-@pytest.mark.parametrize("token", ["declined", "3ds"])
-def test_a_declined_card_gets_402_and_another_one_pays_the_order(pay, token):
-    assert (pay(token=token).status, Order.objects.get().status) == (402, "open")
-    assert (pay(token="card").status, Order.objects.get().status) == (201, "paid")
+@pytest.mark.parametrize("card", ["declined", "3ds"])
+def test_a_declined_card_gets_402_for_that_day_and_a_good_one_pays_on_the_next(collect, card):
+    results = [collect(card, MONDAY), collect("card", MONDAY), collect("card", TUESDAY)]
+    assert results == [(402, "open"), (402, "open"), (201, "paid")]
 
 
-def test_a_new_key_gets_409_until_a_sweep_saves_the_charge_whose_response_was_lost(pay, stand_in):
-    stand_in.faults["payment_intent"] = ["lost answer"]
-    with pytest.raises(stripe.APIConnectionError):
-        pay(token="card")
-    assert pay(token="card").status == 409
-    (answer,) = recover_operations(after=timedelta(minutes=5))
-    assert answer.data == {"status": "paid"}
-    assert [intent["id"] for intent in stand_in.all("payment_intent")] == [Order.objects.get().charge]
+def test_the_next_day_gets_409_until_a_sweep_saves_the_charge_whose_response_was_lost(collect, shop):
+    shop.stripe.faults["payment_intent"] = ["lost answer"]
+    with pytest.raises(IdempotencyError):
+        collect("card", MONDAY)
+    assert collect("card", TUESDAY) == (409, "paying")
+    recover_operations(after=timedelta(minutes=5))
+    (intent,) = shop.stripe.all("payment_intent")
+    assert Invoice.objects.values_list("status", "intent").get() == ("paid", intent["id"])
 
 
-def test_a_bank_debit_is_not_booked_as_paid_and_keeps_other_payments_out(pay):
-    assert [pay(token="sepa").data, pay(token="card").status] == [{"status": "paying"}, 409]
+@pytest.mark.parametrize(("end", "result"), [("succeeded", 409), ("payment_failed", 201), ("canceled", 201)])
+def test_a_saved_debit_gets_202_and_keeps_other_payments_out_until_the_job_settles_it(collect, shop, end, result):
+    assert [collect("sepa", MONDAY), collect("card", TUESDAY)] == [(202, "paying"), (409, "paying")]
+    shop.stripe.advance(*shop.stripe.all("payment_intent"), end)
+    load("invoices").check_invoices()
+    assert collect("card", TUESDAY + timedelta(days=1)) == (result, "paid")
+
+
+def test_the_job_reports_an_invoice_that_stays_paying_also_while_stripe_is_down(collect, shop, caplog):
+    collect("sepa", MONDAY)
+    shop.stripe.faults["retrieve"] = [error(429)]
+    load("invoices").check_invoices()
+    assert "was not checked" in caplog.text
+    assert "has been paying since 2020-01-06" in caplog.text

@@ -1,0 +1,7 @@
+from datetime import timedelta
+
+from django.conf import settings
+
+from django_idempotency.stripe import Stripe
+
+STRIPE = Stripe(settings.STRIPE_API_KEY, timeout=timedelta(seconds=10), base_addresses={"api": settings.STRIPE_URL})

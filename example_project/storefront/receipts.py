@@ -1,0 +1,26 @@
+# What the guide shows begins here.
+# shop/receipts.py
+from datetime import timedelta
+
+from celery import shared_task
+from django.core.mail import send_mail
+
+from django_idempotency.functions import once
+from django_idempotency.tasks import IdempotentTask
+
+from .models import Order
+
+
+@shared_task(
+    base=IdempotentTask,
+    autoretry_for=(Exception,),
+    give_up_after=timedelta(hours=12),
+    resend_after=timedelta(minutes=5),
+)
+@once(key="{order_id}")
+def send_receipt(order_id: int) -> None:
+    order = Order.objects.get(pk=order_id)
+    send_mail("Your receipt", f"{order} is paid. Thank you.", None, [order.owner.email])
+
+
+# And here it ends.

@@ -1,0 +1,40 @@
+# What the guide shows begins here.
+# shop/webhooks.py
+import json
+import logging
+
+from django.conf import settings
+from django.http import HttpRequest, HttpResponse
+
+from django_idempotency.http import idempotent_view
+from django_idempotency.keys import from_body
+from django_idempotency.signatures import StripeSignature
+from django_idempotency.webhooks import webhook_policy
+
+from . import payments
+from .account import STRIPE
+from .models import Payment
+from .reversals import record_reversals
+
+logger = logging.getLogger(__name__)
+
+
+@idempotent_view(webhook_policy("stripe", key=from_body("id"), verify=StripeSignature(settings.STRIPE_WEBHOOK_SECRET)))
+def stripe_event(request: HttpRequest) -> HttpResponse:
+    event = json.loads(request.body)
+    STRIPE.answer(event)  # It continues an operation, such as a refund, that waits for this event.
+    if event["type"] == "payment_intent.succeeded":
+        intent = event["data"]["object"]
+        payment = Payment.objects.filter(intent=intent["id"]).first()
+        if payment is not None:
+            payments.refresh(payments.lock_order(payment.order_id))
+        elif "shop_order" in intent["metadata"]:
+            logger.error("The intent %s has succeeded, but no order has it.", intent["id"])
+    elif event["type"].startswith(("refund.", "charge.dispute.")):
+        payment = Payment.objects.filter(intent=event["data"]["object"]["payment_intent"]).first()
+        if payment is not None:
+            record_reversals(payment)
+    return HttpResponse()
+
+
+# And here it ends.

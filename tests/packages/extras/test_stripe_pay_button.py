@@ -1,0 +1,343 @@
+"""The guide to Stripe: one intent for each order, its refunds and disputes, and a saved card beside it."""
+
+from datetime import date, timedelta
+from uuid import uuid4
+
+import pytest
+from django.contrib.auth.models import User
+from django.core import mail
+from django.db import connection
+from django.db.models import F
+from django.utils import timezone
+
+from django_idempotency.testing import recover_operations
+from django_idempotency.testing.sending import send_in_threads
+from example_project.storefront.models import Order, Payment, Refund
+from tests.support.recipes import find_recipe
+from tests.support.walkthrough import REPOSITORY
+
+from .bookshop_fixtures import shop
+from .paying.storefront import load, run_task
+from .stripe_stand_in import THIN_EVENT, error
+
+__all__ = ["shop"]
+
+pytestmark = pytest.mark.full
+
+
+class Store:
+    def __init__(self, shop):
+        self.shop, self.stripe, self.browser = shop, shop.stripe, shop.browser
+        shop.webhook_url = "/shop/events/"
+        User.objects.update(is_staff=True, email="ann@example.com")
+        self.pk = self.browser.post("/shop/orders/", {"items": ["tea"] * 5}, "application/json").json()["id"]
+        self.url = f"/shop/orders/{self.pk}/"
+
+    def pay(self, method=None, amount=5000):
+        response = self.browser.post(f"{self.url}pay/", {"amount": amount}, "application/json")
+        if method:
+            (intent,) = self.stripe.all("payment_intent", client_secret=response.json()["client_secret"])
+            self.stripe.confirm(intent, method)
+        return response.status_code
+
+    def change(self, *items):
+        return self.browser.put(self.url, {"items": items}, "application/json").status_code
+
+    def show(self):
+        body = self.browser.get(self.url).json()
+        return body["status"], body["payment"]
+
+    def refund(self, seen, amount=1000):
+        body, headers = {"amount": amount, "seen": seen}, {"Idempotency-Key": str(uuid4())}
+        return self.browser.post(f"{self.url}refunds/", body, "application/json", headers=headers).status_code
+
+    def charge(self, card, day=1):
+        arguments = {"order_id": self.pk, "day": date(2027, 1, day), "customer": "cus_1", "card": card}
+        return run_task(load("saved_cards").charge_saved_card, **arguments).status_code
+
+    def deliver(self):
+        """Deliver the events that the guide subscribes to, the newest first."""
+        page = REPOSITORY.joinpath("docs/how-to/stripe.md").read_text("utf-8")
+        subscribed = page.partition("## The webhook")[2].partition("Events come late")[0]
+        events = [event for event in self.stripe.take_events() if f"`{event['type']}`" in subscribed]
+        assert events
+        self.shop.deliver(events[::-1])
+
+    def run_jobs(self, after_days=0):
+        for model in (Payment, Refund):
+            model.objects.update(created_at=F("created_at") - timedelta(days=after_days))
+        load("jobs").check_payments()
+        load("jobs").check_reversals()
+
+    @property
+    def intents(self):
+        return [intent["status"] for intent in self.stripe.all("payment_intent")]
+
+    @property
+    def intent(self):
+        return self.stripe.all("payment_intent")[-1]
+
+
+@pytest.fixture
+def store(shop):
+    return Store(shop)
+
+
+@pytest.fixture
+def paid(store):
+    store.pay("card")
+    store.deliver()
+    return store
+
+
+def list_refunds():
+    return list(Refund.objects.order_by("created_at").values_list("amount", "status"))
+
+
+@pytest.mark.parametrize("first", ["declined", "3ds", "app"])
+def test_a_card_pays_the_same_intent_after_another_method_and_one_receipt_is_sent(store, first):
+    assert [store.pay(first), store.pay("card"), store.pay()] == [202, 202, 409]
+    store.deliver()
+    assert (store.intents, store.stripe.list_approvals(), store.show()) == (["succeeded"], [], ("paid", None))
+    assert [message.to for message in mail.outbox] == [["ann@example.com"]]
+
+
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")
+def test_four_tabs_at_once_get_the_secret_of_one_intent(store):
+    assert send_in_threads(store.pay, 4) == [202] * 4
+    assert len(store.intents) == 1
+
+
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")
+def test_the_button_and_the_saved_card_at_once_make_one_intent(store):
+    ways = [store.pay, lambda: store.charge("sepa")]
+
+    def take_a_way():
+        return ways.pop()()
+
+    assert sorted(send_in_threads(take_a_way, 2)) == [202, 409]
+    assert len(store.intents) == 1
+
+
+def test_an_intent_whose_answer_was_lost_is_never_shown_and_the_next_press_pays(store):
+    store.stripe.faults["payment_intent"] = ["lost answer"]
+    assert [store.pay(), store.pay("card")] == [503, 202]
+    assert (store.intents, store.show()) == (["requires_payment_method", "succeeded"], ("paid", None))
+
+
+@pytest.mark.parametrize(
+    ("method", "shown"),
+    [("declined", "requires_payment_method"), ("3ds", "requires_action"), ("sepa", "processing")],
+)
+def test_the_page_after_pay_shows_an_open_payment(store, method, shown):
+    assert store.show() == ("open", None)
+    store.pay(method)
+    assert store.show() == ("open", shown)
+
+
+def test_the_page_after_pay_is_shown_while_stripe_is_down(store):
+    store.pay("card")
+    store.stripe.faults["retrieve"] = [error(500)]
+    assert [store.show(), store.show()] == [("open", "unknown"), ("paid", None)]
+
+
+def test_a_changed_cart_cancels_the_intent_and_a_tab_with_the_old_amount_gets_409(store):
+    store.pay("app")
+    assert [store.change("teapot"), store.pay(), store.pay("card", 3000)] == [204, 409, 202]
+    assert (store.intents, store.intent["amount"]) == (["canceled", "succeeded"], 3000)
+
+
+@pytest.mark.parametrize("method", ["card", "sepa"])
+def test_an_order_that_is_paid_or_being_debited_is_neither_changed_nor_canceled(store, method):
+    store.pay(method)
+    assert [store.change("teapot"), store.browser.delete(store.url).status_code, store.pay()] == [409] * 3
+
+
+@pytest.mark.parametrize(("fault", "status"), [(error(400), 409), (error(429), 503), ("lost request", 503)], ids=str)
+def test_the_cart_stays_unless_stripe_confirms_the_cancellation(store, fault, status):
+    store.pay("3ds")
+    store.stripe.faults["cancel"] = [fault]
+    assert (store.change("teapot"), Order.objects.get().amount) == (status, 5000)
+
+
+def test_a_canceled_order_has_no_intent_that_can_succeed(store):
+    store.pay("3ds")
+    assert [store.browser.delete(store.url).status_code, store.pay()] == [204, 409]
+    assert (store.intents, store.show()) == (["canceled"], ("canceled", None))
+
+
+def test_a_free_cart_is_paid_without_stripe(store):
+    assert [store.change("sample"), store.pay(amount=0)] == [204, 200]
+    assert (store.intents, store.show()) == ([], ("paid", None))
+
+
+def test_an_amount_that_stripe_refuses_gets_422_and_the_cart_can_be_changed(store):
+    Order.objects.update(amount=30)
+    assert [store.pay(amount=30), store.change("tea")] == [422, 204]
+
+
+def test_an_intent_that_stripe_does_not_know_is_reported_and_keeps_other_payments_out(store, caplog):
+    Payment.objects.create(order_id=store.pk, intent="pi_unknown")
+    store.run_jobs()
+    assert "was not checked" in caplog.text
+    assert (store.pay(), store.intents) == (422, [])
+
+
+def test_bad_input_and_strangers_change_nothing(store):
+    assert [store.change(), store.change("yacht"), store.pay(amount="much")] == [400] * 3
+    assert store.browser.get("/shop/orders/first/").status_code == 404
+    store.browser.force_login(User.objects.create(username="bob"))
+    assert [store.pay(), store.change("tea"), store.browser.get(store.url).status_code] == [404] * 3
+    assert store.refund(0) == 403
+
+
+def test_a_stale_save_does_not_let_a_paid_order_be_paid_again(store):
+    stale = Order.objects.get()
+    store.pay("card")
+    store.deliver()
+    stale.save()
+    store.run_jobs()
+    assert (Order.objects.get().status, store.pay(), len(mail.outbox)) == ("paid", 409, 1)
+
+
+@pytest.mark.parametrize("edit", [{"amount": 9000}, {"status": "canceled"}], ids=str)
+def test_an_order_that_other_code_changes_during_its_payment_is_reported_until_a_person_restores_it(
+    store, caplog, edit
+):
+    store.pay("card")
+    Order.objects.update(**edit)
+    store.run_jobs()
+    assert ("was changed during its payment" in caplog.text, mail.outbox) == (True, [])
+    Order.objects.update(amount=5000, status="open")
+    store.run_jobs()
+    assert Order.objects.get().status == "paid"
+
+
+def test_the_job_cancels_the_waiting_intent_of_an_order_that_other_code_has_marked_as_paid(store):
+    store.pay("3ds")
+    Order.objects.update(status="paid")
+    store.run_jobs()
+    assert store.intents == ["canceled"]
+
+
+def test_a_payment_whose_row_was_lost_is_reported_and_other_events_are_ignored(store, caplog):
+    store.stripe.advance(store.stripe.add("payment_intent", {"amount": 70, "metadata": {"order": "x"}}), "succeeded")
+    store.stripe.dispute(store.intent)
+    store.shop.deliver([THIN_EVENT, *store.stripe.take_events()])
+    assert "ERROR" not in caplog.text
+    store.pay("card")
+    Payment.objects.all().delete()
+    store.deliver()
+    assert f"{store.intent['id']} has succeeded, but no order has it" in caplog.text
+
+
+def test_the_job_books_a_payment_whose_events_never_come(store):
+    store.pay("card")
+    store.run_jobs()
+    assert (Order.objects.get().status, len(mail.outbox)) == ("paid", 1)
+
+
+def test_the_job_cancels_a_3_d_secure_that_was_left_only_after_seven_days(store):
+    store.pay("3ds")
+    store.run_jobs(after_days=6)
+    assert store.intents == ["requires_action"]
+    store.run_jobs(after_days=1)
+    assert (store.intents, Payment.objects.count(), store.pay()) == (["canceled"], 0, 202)
+
+
+def test_a_debit_that_hangs_is_found_by_the_query_for_staff_and_reported_by_the_job(store, caplog):
+    names = {"find_open_payments": load("payments").find_open_payments, "timezone": timezone, "timedelta": timedelta}
+    query = find_recipe("stripe.md", "find_open_payments().filter(created_at")
+    store.pay("sepa")
+    assert not eval(query, names)
+    store.run_jobs(after_days=22)
+    assert ([payment.order_id for payment in eval(query, names)], store.intents) == ([store.pk], ["processing"])
+    assert "has been open for 22 days" in caplog.text
+
+
+@pytest.mark.parametrize("source", [Store.deliver, Store.run_jobs])
+def test_a_disputed_debit_is_reported_once_and_cannot_be_refunded_until_the_dispute_is_won(store, caplog, source):
+    store.pay("sepa")
+    store.stripe.advance(store.intent, "succeeded")
+    dispute = store.stripe.dispute(store.intent, "needs_response")
+    source(store)
+    store.run_jobs()
+    assert (caplog.text.count("is disputed"), store.refund(0), store.pay()) == (1, 409, 409)
+    store.stripe.change(dispute, "closed", status="won")
+    source(store)
+    assert store.refund(0) == 202
+
+
+def test_staff_who_reload_after_a_lost_answer_make_one_refund(paid):
+    paid.stripe.faults["refund"] = ["lost answer"]
+    assert [paid.refund(seen=0), paid.refund(seen=0), paid.refund(seen=1)] == [503, 409, 409]
+    recover_operations()
+    assert (list_refunds(), len(paid.stripe.all("refund"))) == ([(1000, "pending")], 1)
+
+
+def test_a_form_that_was_shown_while_a_refund_was_being_sent_is_refused_after_that_refund(paid):
+    paid.stripe.faults["refund"] = ["lost request"]
+    paid.refund(seen=0)
+    page = paid.browser.get(f"{paid.url}refunds/").json()
+    recover_operations()
+    assert ([refund["status"] for refund in page["refunds"]], paid.refund(page["seen"])) == (["sending"], 409)
+    assert paid.refund(paid.browser.get(f"{paid.url}refunds/").json()["seen"]) == 202
+
+
+def test_two_equal_refunds_that_are_meant_both_work_and_an_old_form_is_refused(paid):
+    assert [paid.refund(seen=0), paid.refund(seen=0), paid.refund(seen=1)] == [202, 409, 202]
+    assert len(paid.stripe.all("refund")) == 2
+
+
+def test_a_refund_that_stripe_refuses_gets_402_and_a_smaller_one_works(paid):
+    assert [paid.refund(seen=0, amount=5001), paid.refund(seen=1)] == [402, 202]
+    assert list_refunds() == [(5001, "failed"), (1000, "pending")]
+
+
+def open_the_page(store):
+    assert len(store.browser.get(f"{store.url}refunds/").json()["refunds"]) == 2
+
+
+@pytest.mark.parametrize("source", [Store.deliver, Store.run_jobs, open_the_page])
+def test_a_refund_from_the_dashboard_and_one_that_fails_after_its_success_are_recorded(paid, source):
+    paid.refund(seen=0)
+    (refund,) = paid.stripe.all("refund")
+    paid.stripe.change(refund, "updated", status="succeeded")
+    paid.deliver()
+    paid.stripe.change(refund, "failed", status="failed")
+    paid.stripe.create_refund({"payment_intent": paid.intent["id"], "amount": 300})
+    source(paid)
+    assert list_refunds() == [(1000, "failed"), (300, "pending")]
+
+
+def test_the_list_of_refunds_gets_503_while_stripe_is_down(paid):
+    paid.stripe.list_error = error(500)
+    assert paid.browser.get(f"{paid.url}refunds/").status_code == 503
+
+
+def test_the_job_reports_a_refund_that_stays_unfinished(paid, caplog):
+    Refund.objects.create(id="left", order_id=paid.pk, amount=1000)
+    paid.run_jobs(after_days=22)
+    assert "is still sending" in caplog.text
+
+
+def test_the_saved_card_is_not_charged_while_the_customers_intent_can_succeed(store):
+    assert [store.charge("declined", day=1), store.pay("3ds"), store.charge("card", day=2)] == [402, 202, 409]
+    store.run_jobs(after_days=8)
+    assert (store.charge("card", day=9), store.show()) == (201, ("paid", None))
+    assert store.intents == ["requires_payment_method", "canceled", "succeeded"]
+
+
+def test_the_button_gets_409_while_the_charge_of_the_saved_card_has_no_answer(store, caplog):
+    store.stripe.faults["payment_intent"] = ["lost answer"]
+    assert [store.charge("card"), store.pay(), store.change("tea")] == [503, 409, 409]
+    assert store.show() == ("open", "unknown")
+    store.deliver()
+    assert (store.show(), store.intents, len(mail.outbox)) == (("paid", None), ["succeeded"], 1)
+    assert "no order has it" not in caplog.text
+
+
+def test_a_saved_debit_gets_202_and_the_button_pays_after_it_has_failed(store):
+    assert [store.charge("sepa"), store.pay()] == [202, 409]
+    store.stripe.advance(store.intent, "payment_failed")
+    assert (store.pay("card"), store.show()) == (202, ("paid", None))
