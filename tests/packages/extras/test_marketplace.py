@@ -170,6 +170,15 @@ def test_a_reload_after_a_lost_answer_of_stripe_makes_no_second_refund(market):
     assert (market.count("refund"), Refund.objects.count()) == (1, 1)
 
 
+def test_a_reload_is_a_second_refund_once_an_event_has_finished_the_first(market):
+    """The limit that the docstring of the operation states."""
+    market.pay("card")
+    market.stripe.faults["refund"] = ["lost answer"]
+    assert market.refund().status_code == 503
+    market.deliver()
+    assert (market.refund().status_code, market.count("refund")) == (202, 2)
+
+
 def test_two_refunds_that_are_meant_both_work_also_after_a_refusal(market):
     market.pay("card")
     assert [market.refund(amount).status_code for amount in (1000, 5000, 1000)] == [202, 402, 202]
