@@ -94,9 +94,9 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
     try:
         intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined as declined:
-        code = declined.result["code"]
+        code = (declined.result or {}).get("code")  # A person who decides the call may enter no result.
 
-        def record_decline() -> dict[str, str]:
+        def record_decline() -> dict[str, str | None]:
             orders.fail(bill.pk, attempt)
             return {"code": code}
 

@@ -78,6 +78,7 @@ def test_djstripe_reopens_a_month_whose_saved_debit_has_failed(shop):
 def test_djstripe_reports_a_dispute(shop, caplog):
     session = shop.start()
     shop.stripe.complete(session)
-    shop.stripe.dispute(shop.stripe.objects[session["payment_intent"]])
+    dispute = shop.stripe.dispute(shop.stripe.objects[session["payment_intent"]])
+    dispute["balance_transactions"] = []  # dj-stripe retrieves the dispute, and needs this field.
     shop.deliver()
     assert f"The payment {session['payment_intent']} is disputed" in caplog.text

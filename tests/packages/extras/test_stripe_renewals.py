@@ -12,9 +12,13 @@ from django.db import connection
 from django.db.models import F
 
 from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.operations import Declined
-from django_idempotency.testing.operations import recover_operations
+from django_idempotency.operations import Declined, Happened
+from django_idempotency.recovery.decisions import answer_by_person
+from django_idempotency.recovery.sweeping import sweep
+from django_idempotency.storage.ages import claims_in_flight
+from django_idempotency.testing.operations import let_time_pass, recover_operations
 from example_project.bookshop.models import Credit, Order, Renewal
 from tests.integration.tasks.test_idempotent_task import worker
 
@@ -93,6 +97,20 @@ def test_a_month_that_was_given_up_can_be_tried_again(shop, renew):
     with pytest.raises(OutcomeUnknown):
         renew("card")
     assert [answer.status for answer in recover_operations(after=timedelta(hours=13))] == [402]
+    assert renew("card") == 201
+    assert_paid_once(shop)
+
+
+def test_a_month_can_be_tried_again_after_a_person_has_declined_its_charge_without_a_result(shop, renew):
+    shop.stripe.faults["payment_intent"] = ["saved 500 without effect"]
+    with pytest.raises(OutcomeUnknown):
+        renew("card")
+    let_time_pass("default", timedelta(days=2))
+    list(sweep("default", limit=1))
+    let_time_pass("default", timedelta(hours=1))
+    seen = ClaimVersion(*claims_in_flight("default").values_list("pk", "owner_token", "lease_expires_at").get())
+    answer_by_person("default", seen, lambda: None, get_bill().attempt, Happened(None, declined=True))
+    recover_operations()
     assert renew("card") == 201
     assert_paid_once(shop)
 
