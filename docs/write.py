@@ -55,6 +55,9 @@ _PART = re.compile(
     r"(?P<begin>^<!-- from source: (?P<call>[^\n]+) -->$).*?(?P<end>^<!-- end -->$)", re.MULTILINE | re.DOTALL
 )
 
+_SHIPPED = {PROBLEM_PAGE: "reference/problems.md", "django_idempotency/runbook.html": "how-to/runbook.md"}
+"""The pages that a problem's ``type`` and the admin link to."""
+
 
 def main() -> None:
     for path, text in outdated():
@@ -68,9 +71,10 @@ def outdated() -> Iterator[tuple[Path, str]]:
         text = path.read_text(encoding="utf-8")
         if (new := _PART.sub(_write, text)) != text:
             yield path, new
-    shipped = PROJECT / "django_idempotency/static" / PROBLEM_PAGE
-    if (page := _as_html(DOCS / "reference/problems.md")) != shipped.read_text(encoding="utf-8"):
-        yield shipped, page
+    for name, source in _SHIPPED.items():
+        shipped = PROJECT / "django_idempotency/static" / name
+        if (page := _as_html(DOCS / source)) != shipped.read_text(encoding="utf-8"):
+            yield shipped, page
 
 
 def _write(part: re.Match[str]) -> str:
@@ -79,12 +83,18 @@ def _write(part: re.Match[str]) -> str:
 
 
 def _as_html(path: Path) -> str:
-    """The page as the package ships it, for readers who have nothing but the address in ``type``."""
+    """The page as the package ships it, for readers who do not have the manual."""
     text = re.sub(r"<!-- .* -->\n", "", _PART.sub(_write, path.read_text(encoding="utf-8")))
     text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)  # Other pages are not shipped.
     body = MarkdownIt().enable("table").render(text)
-    body = re.sub(r"<h2>([a-z-]+)</h2>", r'<h2 id="\1">\1</h2>', body)
-    return f"{_HEAD}\n{body}"
+    body = re.sub(r"<(h[23])>([\w -]+)<", _add_anchor, body)
+    title = text.partition("\n")[0].removeprefix("# ")
+    return f"{_HEAD.replace('TITLE', title)}\n{body}"
+
+
+def _add_anchor(heading: re.Match[str]) -> str:
+    tag, words = heading.groups()
+    return f'<{tag} id="{words.lower().replace(" ", "-")}">{words}<'
 
 
 _HEAD = """\
@@ -93,12 +103,12 @@ _HEAD = """\
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
 <meta name="color-scheme" content="light dark">
-<title>Problems with idempotency keys</title>
+<title>TITLE - django-idempotency</title>
 <style>
   body { font: 1rem/1.5 system-ui, sans-serif; margin: 2rem auto; max-width: 48rem; padding: 0 1rem; }
   code { overflow-wrap: break-word; }
   h2 { margin-top: 3rem; }
-  h2:target { text-decoration: underline; }
+  :target { text-decoration: underline; }
   table { border-collapse: collapse; display: block; overflow-x: auto; }
   th, td { border-bottom: 1px solid; padding: 0.25rem 1rem 0.25rem 0; text-align: left; }
   pre { white-space: pre-wrap; }

@@ -56,8 +56,7 @@ CAUSE_LABELS: Mapping[Cause, Any] = {
 }
 
 ROWS_STAY = gettext_lazy(
-    "The operation's own rows stay as they are, such as an order that is being paid. Correct them afterwards, as the "
-    "manual of django-idempotency says: docs/how-to/runbook.md#correct-your-own-rows"
+    "The operation's own rows stay as they are, such as an order that is being paid. You must correct them afterwards."
 )
 NEW_KEY = gettext_lazy(
     "The client made a new key for the same request. Unless the customer meant it twice, one of them may need a refund."

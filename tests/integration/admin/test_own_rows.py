@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
+from django.contrib.staticfiles import finders
 
 from tests.support.records import held
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
-STEP = "docs/how-to/runbook.md#correct-your-own-rows"
+STEP = 'href="/static/django_idempotency/runbook.html#correct-your-own-rows"'
 
 
 def held_payment():
@@ -27,6 +30,7 @@ def test_a_decision_that_ends_an_operation_says_that_its_rows_stay(admin_client,
     page = read_page(admin_client, held_payment(), decision)
     assert "own rows stay as they are" in page
     assert STEP in page
+    assert 'id="correct-your-own-rows"' in Path(finders.find("django_idempotency/runbook.html")).read_text("utf-8")
 
 
 @pytest.mark.parametrize("decision", ["sweep", "succeeded", "failed"])

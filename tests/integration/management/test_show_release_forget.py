@@ -249,7 +249,7 @@ def test_the_release_of_an_operation_says_that_its_rows_stay(held, flags):
     out, failure = command("release", held.key, "--whatever-happened", "--reason", "Not at the bank.", *flags)
     assert failure is None
     assert "own rows stay as they are" in out
-    assert "docs/how-to/runbook.md#correct-your-own-rows" in out
+    assert "You must correct them" in out
 
 
 def test_a_dry_run_asks_the_same_rule_and_releases_nothing(keys, held, caplog):
