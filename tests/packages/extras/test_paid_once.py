@@ -53,7 +53,7 @@ def test_money_moves_once_whatever_a_visitor_presses(project, recipe):
 
 
 @pytest.mark.parametrize(("recipe", "release", "failure"), FAILING)
-def test_the_same_visitors_find_the_fault_in_a_recipe_of_an_earlier_release(project, recipe, release, failure):
+def test_the_same_visitors_find_the_known_fault_of_a_recipe(project, recipe, release, failure):
     project.release = release
     shop = recipe(project)
 

@@ -3,7 +3,7 @@
 Each module in ``MODULES`` has three names:
 
 - ``RECIPES``: functions that take a ``Project`` and return a ``Shop``.
-- ``FAILING``: the recipes of earlier releases, each with its release and the error that a visit must raise.
+- ``FAILING``: recipes with a known fault, each with its release or None, and the error that a visit must raise.
 - ``PLAYED``: the page and the name of each operation of the manual that these recipes run.
 """
 

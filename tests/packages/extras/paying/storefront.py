@@ -2,6 +2,7 @@
 
 from datetime import date, timedelta
 from importlib import import_module
+from types import SimpleNamespace
 
 from django.db import transaction
 from django.db.models import F
@@ -12,6 +13,7 @@ from example_project.storefront.models import Order, Payment, Refund
 
 from . import banks
 from .shop import RefundDesk, Shop
+from .visit import MovedTwice
 
 CARTS = (["tea"], ["teapot"], ["tea", "tea"])
 
@@ -134,10 +136,23 @@ def two_ways_to_pay(project):
     return TwoWays(banks.Stripe(project.stripe), model=Order, webhook="/shop/events/")
 
 
+def two_ways_with_a_guard_each(project):
+    """The task looks only at its own attempts, as the README's operation would beside a Pay button."""
+    payments = load("payments")
+
+    def can_begin(order):
+        Payment.objects.filter(status="open").exclude(intent="").delete()
+        return payments.can_begin(order)
+
+    unshared = SimpleNamespace(**vars(payments) | {"can_begin": can_begin})
+    project.monkeypatch.setattr(load("saved_cards"), "payments", unshared)
+    return two_ways_to_pay(project)
+
+
 def partial_refunds(project):
     return Refunds(banks.Stripe(project.stripe), model=Order, webhook="/shop/events/")
 
 
 RECIPES = [pay_button, two_ways_to_pay, partial_refunds]
-FAILING = []
+FAILING = [(two_ways_with_a_guard_each, None, MovedTwice)]
 PLAYED = {("docs/how-to/stripe.md", "shop.refund"), ("docs/how-to/stripe.md", "shop.charge_saved_card")}
