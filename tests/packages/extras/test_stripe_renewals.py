@@ -11,7 +11,7 @@ from django.core.management import call_command
 from django.db import connection
 from django.db.models import F
 
-from django_idempotency.core.errors import OutcomeUnknown
+from django_idempotency.core.errors import KeyReused, OutcomeUnknown
 from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, Happened
@@ -131,6 +131,13 @@ def test_a_saved_debit_holds_its_month_until_it_ends(shop, renew, ending, status
     forget_keys(shop)
     assert renew("card") == status
     assert_paid_once(shop)
+
+
+def test_another_card_is_refused_while_the_key_of_an_open_attempt_is_stored(shop, renew):
+    renew("sepa")
+    with pytest.raises(KeyReused):
+        renew("card")
+    assert shop.stripe.posts == ["payment_intent"]
 
 
 def test_the_late_event_of_a_decline_does_not_end_the_next_attempt(shop, renew):

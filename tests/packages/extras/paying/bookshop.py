@@ -19,6 +19,7 @@ from django_idempotency.testing.operations import run_operation
 from example_project.bookshop.models import Credit, Order, Shipment
 
 from . import banks
+from .customer import Customer
 from .shop import PRICE, Shop
 from .visit import CannotTryAgain, MovedTwice
 
@@ -168,20 +169,36 @@ class Club(Bookshop):
         assert (Credit.objects.get().order, self.find_bill().status) == (order, "paid")
 
 
+class Member(Customer):
+    """Can also press the Pay button of the month's bill."""
+
+    def list_actions(self):
+        return {**super().list_actions(), self.press_pay: 8, self.kill_the_press: 1, self.confirm_in_a_tab: 8}
+
+    def send_form(self):
+        url = self.shop.url.format(pk=self.shop.find_bill().pk)
+        return self.browser.post(url, {"_idempotency_key": str(uuid4())})
+
+    def press_pay(self):
+        if self.shop.find_bill():
+            self.see(self.send_form())
+
+    def kill_the_press(self):
+        if self.shop.find_bill():
+            self.kill(self.send_form)
+
+    def pay_at_last(self):
+        """The task must charge nothing while a session is open, even one whose address the customer never got."""
+        has_open_session = bool(self.bank.server.all("checkout.session", status="open"))
+        super().pay_at_last()
+        if has_open_session:
+            assert not self.bank.list_amounts()
+            self.press_pay()
+
+
 class ClubWithPayButton(Club):
-    def list_own_actions(self, visit):
-        def send_form():
-            return visit.browser.post(self.url.format(pk=self.find_bill().pk), {"_idempotency_key": str(uuid4())})
-
-        def press_pay():
-            if self.find_bill():
-                visit.see(send_form())
-
-        def kill_the_press():
-            if self.find_bill():
-                visit.kill(send_form)
-
-        return {press_pay: 8, kill_the_press: 1, visit.confirm_in_a_tab: 8}
+    def receive(self, seed):
+        return Member(self, seed)
 
 
 def stripe_checkout(project):
