@@ -13,7 +13,7 @@ from stripe import StripeError
 
 from django_idempotency import functions
 from django_idempotency.core.errors import IdempotencyError
-from django_idempotency.operations import NotExecuted
+from django_idempotency.operations import MayNotSendAgain, NotExecuted
 from django_idempotency.operations.definitions import registry
 from django_idempotency.testing.operations import run_operation
 from example_project.bookshop.models import Credit, Order, Shipment
@@ -107,7 +107,7 @@ def respond_to(operation, **parameters):
     """Run an operation as a task would, and return its ending as a response."""
     try:
         answer = run_operation(operation, customer="cus_1", **parameters)
-    except (IdempotencyError, NotExecuted, StripeError):
+    except (IdempotencyError, MayNotSendAgain, NotExecuted, StripeError):  # The last three are causes of a held key.
         return HttpResponse(status=503)
     return HttpResponse(status=answer.status)
 
