@@ -306,6 +306,9 @@ class BillingShop(AccountShop):
             raise outcome
         return HttpResponse(status=outcome.status)
 
+    def run_jobs(self):
+        list(self.bill("2026-12"))
+
     def let_time_pass(self, duration):
         CardPayment.objects.update(created_at=F("created_at") - duration, settled_at=F("settled_at") - duration)
         if duration > timedelta(days=1):  # the example's retention
