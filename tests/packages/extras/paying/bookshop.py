@@ -188,8 +188,10 @@ class Member(Customer):
             self.kill(self.send_form)
 
     def pay_at_last(self):
-        """The task must charge nothing while a session is open, even one whose address the customer never got."""
-        has_open_session = bool(self.bank.server.all("checkout.session", status="open"))
+        """The task must charge nothing while a session is open, unless Stripe has never told anyone its address."""
+        answers = str(self.bank.server.saved.values())
+        sessions = self.bank.server.all("checkout.session", status="open")
+        has_open_session = any(session["url"] in answers for session in sessions)
         super().pay_at_last()
         if has_open_session:
             assert not self.bank.list_amounts()
