@@ -8,7 +8,7 @@ from django_idempotency.schedules import beat_schedule
 
 from .demo.postgres import database_url_or_sqlite
 from .shop_settings import *  # noqa: F403
-from .shop_settings import CELERY_BROKER_TRANSPORT_OPTIONS, CELERY_BROKER_URL, IDEMPOTENCY, env
+from .shop_settings import CELERY_BEAT_SCHEDULE, CELERY_BROKER_TRANSPORT_OPTIONS, CELERY_BROKER_URL, IDEMPOTENCY, env
 
 # The demo and the tests add views of their own.
 ROOT_URLCONF = env.str("ROOT_URLCONF", default="example_project.urls")
@@ -44,4 +44,4 @@ if CELERY_TASK_ALWAYS_EAGER:
 CELERY_BROKER_TRANSPORT_OPTIONS.update(env.json("CELERY_BROKER_TRANSPORT_OPTIONS", default={}))
 CELERY_TASK_DEFAULT_QUEUE = env.str("CELERY_TASK_DEFAULT_QUEUE", default="celery")
 sweep_every = timedelta(seconds=env.float("IDEMPOTENCY_SWEEP_EVERY", default=60))
-CELERY_BEAT_SCHEDULE = beat_schedule(sweep_every=sweep_every)
+CELERY_BEAT_SCHEDULE.update(beat_schedule(sweep_every=sweep_every))

@@ -113,6 +113,12 @@ PROCESSOR_TIMEOUT = env.float("PROCESSOR_TIMEOUT", default=10)
 STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
 STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
 STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")
+if STRIPE_API_KEY:
+    # These jobs settle payments whose customer has left, or whose events were lost. Let cron run `settle_bookshop`.
+    CELERY_IMPORTS = ["example_project.storefront.jobs"]
+    CELERY_BEAT_SCHEDULE["check payments"] = {"task": "shop.check_payments", "schedule": 600}
+    CELERY_BEAT_SCHEDULE["check reversals"] = {"task": "shop.check_reversals", "schedule": 6 * 3600}
+    CELERY_BEAT_SCHEDULE["check marketplace"] = {"task": "marketplace.check_payments", "schedule": 600}
 
 # By default, receipts are printed to the console.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")

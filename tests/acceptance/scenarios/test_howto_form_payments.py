@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from threading import Event
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
@@ -185,6 +186,13 @@ def refund(site, order_admin):
         return [str(message).split(maxsplit=2)[2] for message in page.context["messages"]]
 
     return refund
+
+
+def test_the_change_form_of_an_order_does_not_undo_a_refund_that_has_begun_meanwhile(order_admin):
+    loaded = Order.objects.get()
+    Order.objects.update(status="refunding")
+    order_admin.save_model(None, loaded, SimpleNamespace(changed_data=["owner"]), change=True)
+    assert read_status() == "refunding"
 
 
 def test_a_second_click_on_refund_is_told_that_the_order_is_refunded(refund, processor):
