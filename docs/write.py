@@ -85,7 +85,9 @@ def _write(part: re.Match[str]) -> str:
 def _as_html(path: Path) -> str:
     """The page as the package ships it, for readers who do not have the manual."""
     text = re.sub(r"<!-- .* -->\n", "", _PART.sub(_write, path.read_text(encoding="utf-8")))
-    text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)  # Other pages are not shipped.
+    # Other pages are not shipped. A reader who needs a payment guide is told its name.
+    text = re.sub(r"\[([^]]+)\]\((processors|stripe)\.md[^)]*\)", r"\1 (in the manual's page *\2*)", text)
+    text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)
     body = MarkdownIt().enable("table").render(text)
     body = re.sub(r"<(h[23])>([\w -]+)<", _add_anchor, body)
     title = text.partition("\n")[0].removeprefix("# ")

@@ -26,7 +26,7 @@ CHECK_REVERSALS_FOR = timedelta(days=90)
 @shared_task(name="shop.check_payments")
 def check_payments() -> None:
     for payment in payments.find_open_payments():
-        age = timezone.now() - payment.created_at
+        age = timezone.now() - payment.tried_at
         if age > REPORT_AFTER:
             logger.error("%s has been open for %s days.", payment, age.days)
         try:

@@ -2,6 +2,7 @@
 # shop/models.py
 from django.conf import settings
 from django.db import models
+from django.utils import timezone
 
 
 class Order(models.Model):
@@ -20,7 +21,7 @@ class Payment(models.Model):
     order = models.OneToOneField(Order, on_delete=models.PROTECT)
     intent = models.CharField(max_length=255, blank=True, db_index=True, help_text="The id at Stripe.")
     status = models.CharField(max_length=10, default="open", help_text="open, booked or disputed")
-    created_at = models.DateTimeField(auto_now_add=True)
+    tried_at = models.DateTimeField(default=timezone.now, help_text="When its latest attempt began.")
 
     def __str__(self) -> str:
         return f"The payment of order {self.order_id}"

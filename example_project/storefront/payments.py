@@ -23,7 +23,7 @@ def lock_order(pk: int) -> Order:
 
 
 def find_open_payments() -> QuerySet[Payment]:
-    # A stale order.save() can write "open" over "paid". That payment must be booked again.
+    # A stale order.save() can write "open" over "paid". That order must be marked as paid again.
     return Payment.objects.filter(Q(status="open") | Q(order__status="open"))
 
 
@@ -61,10 +61,11 @@ def book(order: Order, amount: int) -> None:
     if order.status != "open" or order.amount != amount:
         logger.error("%s was changed during its payment of %s cents.", order, amount)
         return
-    Payment.objects.filter(order=order).update(status="booked")
     order.status = "paid"
     order.save()
-    stage(send_receipt, order.pk)
+    is_first_booking = Payment.objects.filter(order=order, status="open").update(status="booked")
+    if is_first_booking or amount == 0:
+        stage(send_receipt, order.pk)
 
 
 # And here it ends.

@@ -20,14 +20,18 @@ def record_reversals(payment: Payment) -> None:
     for refund in STRIPE.client.v1.refunds.list({"payment_intent": payment.intent}).auto_paging_iter():
         metadata = refund.to_dict()["metadata"] or {}
         pk = metadata.get("shop_refund", refund.id)  # A refund from Stripe's dashboard has no such metadata.
-        fields = {"amount": refund.amount, "status": refund.status or "pending"}
-        Refund.objects.update_or_create(pk=pk, order=order, defaults=fields)
+        row, _ = Refund.objects.get_or_create(pk=pk, order=order, amount=refund.amount)
+        if refund.status and refund.status != row.status:
+            row.status = refund.status
+            row.save()
+            if row.status in ("failed", "canceled"):
+                logger.error("%s has not reached the customer.", row)
 
     disputes = STRIPE.client.v1.disputes.list({"payment_intent": payment.intent})
-    row = Payment.objects.filter(pk=payment.pk)
+    same_payment = Payment.objects.filter(pk=payment.pk)
     if all(dispute.status in ("won", "warning_closed") for dispute in disputes):
-        row.filter(status="disputed").update(status="booked")
-    elif row.filter(status="booked").update(status="disputed"):
+        same_payment.filter(status="disputed").update(status="booked")
+    elif same_payment.filter(status="booked").update(status="disputed"):
         logger.error("%s is disputed.", payment)
 
 

@@ -26,13 +26,21 @@ def charge_saved_card(op: Op, *, order_id: int, day: date, customer: str, card: 
     if begun is None:
         return op.finish(lambda: None, status=409)
     payment = Payment.objects.filter(pk=begun["payment"])
-    params = {"amount": begun["amount"], "currency": "eur", "customer": customer, "payment_method": card}
+    params = {
+        "amount": begun["amount"],
+        "currency": "eur",
+        "customer": customer,
+        "payment_method": card,
+        "confirm": True,
+        "off_session": True,
+        "metadata": {"shop_order": str(order_id)},
+    }
 
     def reopen() -> None:
         payment.delete()
 
     try:
-        intent = STRIPE.payment_intents.create(op, "charge", {**params, "confirm": True, "off_session": True})
+        intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined:
         return op.finish(reopen, status=402)
     has_succeeded = intent["status"] == "succeeded"

@@ -5,6 +5,7 @@ from typing import Any
 
 import stripe
 from django.db import transaction
+from django.utils import timezone
 from rest_framework import permissions, serializers, viewsets
 from rest_framework.decorators import action
 from rest_framework.generics import get_object_or_404
@@ -13,7 +14,7 @@ from rest_framework.response import Response
 
 from . import payments
 from .cart import read_cart
-from .models import Order
+from .models import Order, Payment
 
 logger = logging.getLogger(__name__)
 
@@ -62,6 +63,7 @@ class OrderViewSet(viewsets.ViewSet):
             intent = payments.begin(order)
         if intent is None or intent.status not in payments.WAITS_FOR_CUSTOMER or intent.amount != order.amount:
             return Response({"detail": "This order is being paid."}, status=409)
+        Payment.objects.filter(order=order).update(tried_at=timezone.now())
         return Response({"client_secret": intent.client_secret}, status=202)
 
     def update(self, request: Request, pk: str) -> Response:

@@ -2,6 +2,7 @@
 # shop/webhooks.py
 import json
 import logging
+from typing import Any
 
 from django.conf import settings
 from django.http import HttpRequest, HttpResponse
@@ -24,17 +25,24 @@ def stripe_event(request: HttpRequest) -> HttpResponse:
     event = json.loads(request.body)
     STRIPE.answer(event)  # It continues an operation, such as a refund, that waits for this event.
     if event["type"] == "payment_intent.succeeded":
-        intent = event["data"]["object"]
-        payment = Payment.objects.filter(intent=intent["id"]).first()
-        if payment is not None:
-            payments.refresh(payments.lock_order(payment.order_id))
-        elif "shop_order" in intent["metadata"]:
-            logger.error("The intent %s has succeeded, but no order has it.", intent["id"])
+        record_success(event["data"]["object"])
     elif event["type"].startswith(("refund.", "charge.dispute.")):
         payment = Payment.objects.filter(intent=event["data"]["object"]["payment_intent"]).first()
         if payment is not None:
             record_reversals(payment)
     return HttpResponse()
+
+
+def record_success(intent: dict[str, Any]) -> None:
+    order_id = intent["metadata"].get("shop_order", "")
+    if not order_id.isdecimal():  # Another app has made this intent.
+        return
+    # A Payment has no intent yet while an operation charges a saved card.
+    payment = Payment.objects.filter(order=order_id, intent__in=[intent["id"], ""]).first()
+    if payment is None:
+        logger.error("The intent %s has succeeded, but no order has it.", intent["id"])
+    else:
+        payments.refresh(payments.lock_order(payment.order_id))
 
 
 # And here it ends.

@@ -10,6 +10,7 @@ from django.db import connection
 from django.db.models import F
 from django.utils import timezone
 
+from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.sending import send_in_threads
 from example_project.storefront.models import Order, Payment, Refund
@@ -64,8 +65,8 @@ class Store:
         self.shop.deliver(events[::-1])
 
     def run_jobs(self, after_days=0):
-        for model in (Payment, Refund):
-            model.objects.update(created_at=F("created_at") - timedelta(days=after_days))
+        Payment.objects.update(tried_at=F("tried_at") - timedelta(days=after_days))
+        Refund.objects.update(created_at=F("created_at") - timedelta(days=after_days))
         load("jobs").check_payments()
         load("jobs").check_reversals()
 
@@ -191,13 +192,15 @@ def test_bad_input_and_strangers_change_nothing(store):
     assert store.refund(0) == 403
 
 
-def test_a_stale_save_does_not_let_a_paid_order_be_paid_again(store):
+def test_after_a_stale_save_an_order_is_neither_paid_nor_shipped_again_and_stays_disputed(store):
     stale = Order.objects.get()
     store.pay("card")
+    store.stripe.dispute(store.intent)
     store.deliver()
+    IdempotencyKey.objects.update(expires_at=timezone.now())  # The receipt's own key would hide a second task.
     stale.save()
-    store.run_jobs()
-    assert (Order.objects.get().status, store.pay(), len(mail.outbox)) == ("paid", 409, 1)
+    load("jobs").check_payments()
+    assert (Order.objects.get().status, store.pay(), len(mail.outbox), store.refund(0)) == ("paid", 409, 1, 409)
 
 
 @pytest.mark.parametrize("edit", [{"amount": 9000}, {"status": "canceled"}], ids=str)
@@ -221,7 +224,9 @@ def test_the_job_cancels_the_waiting_intent_of_an_order_that_other_code_has_mark
 
 
 def test_a_payment_whose_row_was_lost_is_reported_and_other_events_are_ignored(store, caplog):
-    store.stripe.advance(store.stripe.add("payment_intent", {"amount": 70, "metadata": {"order": "x"}}), "succeeded")
+    store.stripe.advance(
+        store.stripe.add("payment_intent", {"amount": 70, "metadata": {"shop_order": "x"}}), "succeeded"
+    )
     store.stripe.dispute(store.intent)
     store.shop.deliver([THIN_EVENT, *store.stripe.take_events()])
     assert "ERROR" not in caplog.text
@@ -237,7 +242,9 @@ def test_the_job_books_a_payment_whose_events_never_come(store):
     assert (Order.objects.get().status, len(mail.outbox)) == ("paid", 1)
 
 
-def test_the_job_cancels_a_3_d_secure_that_was_left_only_after_seven_days(store):
+def test_the_job_cancels_a_3_d_secure_that_was_left_seven_days_after_the_last_press(store):
+    store.pay("3ds")
+    store.run_jobs(after_days=6)
     store.pay("3ds")
     store.run_jobs(after_days=6)
     assert store.intents == ["requires_action"]
@@ -247,7 +254,7 @@ def test_the_job_cancels_a_3_d_secure_that_was_left_only_after_seven_days(store)
 
 def test_a_debit_that_hangs_is_found_by_the_query_for_staff_and_reported_by_the_job(store, caplog):
     names = {"find_open_payments": load("payments").find_open_payments, "timezone": timezone, "timedelta": timedelta}
-    query = find_recipe("stripe.md", "find_open_payments().filter(created_at")
+    query = find_recipe("stripe.md", "find_open_payments().filter(tried_at")
     store.pay("sepa")
     assert not eval(query, names)
     store.run_jobs(after_days=22)
@@ -275,6 +282,14 @@ def test_staff_who_reload_after_a_lost_answer_make_one_refund(paid):
     assert (list_refunds(), len(paid.stripe.all("refund"))) == ([(1000, "pending")], 1)
 
 
+def test_the_reloaded_page_lists_a_refund_whose_answer_was_lost_as_made(paid):
+    paid.stripe.faults["refund"] = ["lost answer"]
+    assert paid.refund(seen=0) == 503
+    (listed,) = paid.browser.get(f"{paid.url}refunds/").json()["refunds"]
+    recover_operations()
+    assert (listed["status"], paid.refund(seen=0), len(paid.stripe.all("refund"))) == ("pending", 409, 1)
+
+
 def test_a_form_that_was_shown_while_a_refund_was_being_sent_is_refused_after_that_refund(paid):
     paid.stripe.faults["refund"] = ["lost request"]
     paid.refund(seen=0)
@@ -299,7 +314,7 @@ def open_the_page(store):
 
 
 @pytest.mark.parametrize("source", [Store.deliver, Store.run_jobs, open_the_page])
-def test_a_refund_from_the_dashboard_and_one_that_fails_after_its_success_are_recorded(paid, source):
+def test_a_refund_from_the_dashboard_and_one_that_fails_after_its_success_are_recorded(paid, caplog, source):
     paid.refund(seen=0)
     (refund,) = paid.stripe.all("refund")
     paid.stripe.change(refund, "updated", status="succeeded")
@@ -308,6 +323,8 @@ def test_a_refund_from_the_dashboard_and_one_that_fails_after_its_success_are_re
     paid.stripe.create_refund({"payment_intent": paid.intent["id"], "amount": 300})
     source(paid)
     assert list_refunds() == [(1000, "failed"), (300, "pending")]
+    paid.run_jobs()
+    assert caplog.text.count("has not reached the customer") == 1
 
 
 def test_the_list_of_refunds_gets_503_while_stripe_is_down(paid):
@@ -341,3 +358,10 @@ def test_a_saved_debit_gets_202_and_the_button_pays_after_it_has_failed(store):
     assert [store.charge("sepa"), store.pay()] == [202, 409]
     store.stripe.advance(store.intent, "payment_failed")
     assert (store.pay("card"), store.show()) == (202, ("paid", None))
+
+
+def test_the_declined_intent_of_a_saved_card_is_reported_if_somebody_confirms_it(store, caplog):
+    assert store.charge("3ds") == 402
+    store.stripe.confirm(store.intent, "card")
+    store.deliver()
+    assert "no order has it" in caplog.text

@@ -37,8 +37,8 @@ class Storefront(Shop):
         load("jobs").check_reversals()
 
     def let_time_pass(self, duration):
-        for model in (Payment, Refund):
-            model.objects.update(created_at=F("created_at") - duration)
+        Payment.objects.update(tried_at=F("tried_at") - duration)
+        Refund.objects.update(created_at=F("created_at") - duration)
 
 
 class PayButton(Storefront):
