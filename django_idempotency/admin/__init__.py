@@ -1,4 +1,7 @@
-"""The admin: keys, what a person can decide about them, and the dashboard. Django imports it for its registrations."""
+"""The admin: keys, what a person can decide about them, and the dashboard. Django imports it for its registrations.
+
+Every worker does so, though few serve a page. So what only a page needs is imported through ``deferred.py``.
+"""
 
 from . import keys  # noqa: F401
 from .model_admin import IdempotentModelAdmin

@@ -22,7 +22,6 @@ from ..models import IdempotencyKey
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.schema import is_missing
 from ..support.display import ON_SCREEN, describe_gap, find_state, shorten_key
-from ..support.repeats import is_equal
 from ..transactions.errors import is_connection_failure, sqlstate
 
 if TYPE_CHECKING:
@@ -31,6 +30,9 @@ else:
     _ModelAdmin = admin.ModelAdmin
 
 URL_PREFIX = "django_idempotency_idempotencykey"
+
+PATIENCE = 5.0
+"""The seconds for which one search may read sealed records, in all databases together."""
 
 CLAIM_STATES: dict[str, Any] = {
     "needs_review": ON_SCREEN["needs review"],
@@ -56,6 +58,8 @@ class KeyPages(_ModelAdmin):
         return self.address(key._state.db, page, key.pk)
 
     def link_repeat(self, key: Any, other: Any) -> dict[str, Any]:
+        from ..support.repeats import is_equal  # It is loaded, because it has found the repeat.
+
         return {
             "url": self.address_of(other),
             "key": shorten_key(other),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.contrib import messages
 from django.contrib.admin.utils import unquote
@@ -13,8 +13,6 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext as _, pgettext
 
 from ..core.errors import IdempotencyError
-from ..operations.hold_reasons import describe
-from ..recovery.decisions import Refusal, Refused
 from ..support.display import (
     ROWS_STAY,
     describe_caller,
@@ -27,7 +25,18 @@ from ..support.display import (
     format_time,
 )
 from .base import KeyPages, database_of
-from .decision_forms import MANUAL_DECISIONS, DecisionForm, ManualDecision
+
+if TYPE_CHECKING:
+    from .decision_forms import DecisionForm, ManualDecision
+
+DECISION_SLUGS = ("sweep", "succeeded", "failed", "release", "resolve")
+"""Those of ``MANUAL_DECISIONS``. The URLs need them before that is imported."""
+
+
+def find_decision(slug: str) -> ManualDecision:
+    from .deferred import MANUAL_DECISIONS
+
+    return next(decision for decision in MANUAL_DECISIONS if decision.slug == slug)
 
 
 class DecisionPages(KeyPages):
@@ -35,6 +44,8 @@ class DecisionPages(KeyPages):
 
     def offer_decisions(self, request: HttpRequest, key: Any) -> dict[str, Any]:
         """Return the decisions about a claim, each with its address or with the reason why there is none."""
+        from .deferred import MANUAL_DECISIONS
+
         if key.lease_expires_at is None:
             return {"no_decisions": _("Nothing: it has its answer.")}
         if not _has_expired(key):
@@ -54,6 +65,8 @@ class DecisionPages(KeyPages):
         return {"no_decisions": text}
 
     def decide(self, request: HttpRequest, object_id: str, decision: ManualDecision) -> HttpResponse:
+        from .deferred import Refusal
+
         key: Any = self.get_object(request, unquote(object_id))
         if not self.has_view_permission(request, key):
             raise PermissionDenied
@@ -78,6 +91,8 @@ class DecisionPages(KeyPages):
         return HttpResponseRedirect(self.address_of(key))
 
     def _carry_out(self, request: HttpRequest, key: Any, decision: ManualDecision, form: DecisionForm) -> None:
+        from .deferred import Refused, describe
+
         done = f"{decision.history.format(**form.cleaned_data)} {form.cleaned_data['reason']}"
         try:
             level, text = decision.carry_out(

@@ -14,7 +14,6 @@ from django.utils.translation import gettext as _, pgettext_lazy
 
 from ..core.causes import Cause
 from ..core.states import State
-from ..recovery.resuming import select_keys
 from ..storage.ages import claim_conditions, unfinished_keys
 from ..storage.causes import system_of_claim
 from ..support.display import CAUSE_LABELS, ON_SCREEN, format_duration
@@ -80,6 +79,8 @@ class UnfinishedFilter(admin.SimpleListFilter):
         return super().has_output() and not lists_sealed(self.request)
 
     def queryset(self, request: HttpRequest, queryset: Keys) -> Keys:
+        from .deferred import select_keys
+
         value = self.value()
         if not value:
             return queryset

@@ -9,7 +9,6 @@ from math import inf
 from typing import Any, NamedTuple
 
 from django.contrib.auth import get_permission_codename, get_user_model
-from django.core.exceptions import PermissionDenied
 from django.db import Error as DatabaseFailure, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.http import urlencode
@@ -27,12 +26,10 @@ from ..support.pasted import read_reference
 from ..support.repeats import match_repeats
 from ..transactions.connecting import closed_again
 from ..transactions.state import time_limit
-from .base import KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
+from .base import PATIENCE, KeyPages, databases_of, is_same_caller, is_unreadable, mark_state
 from .story import tell_decisions
 
 MOST_RESULTS = 50
-PATIENCE = 5.0
-"""The seconds for which one search may read sealed records, in all databases together."""
 
 _LATEST_TIME = 1e11  # Python can show any earlier one.
 
@@ -62,45 +59,41 @@ class _Findings:
     """``Search.reached`` of each database in which the time ran out."""
 
 
-class FindingPages(KeyPages):
-    def find(self, request: HttpRequest) -> HttpResponse:
-        """Search for a record. A single one opens at once."""
-        if not self.has_view_permission(request):
-            raise PermissionDenied
-        customer = _read_parameter(request, "customer")
-        key = _read_parameter(request, "key")
-        answer, found, decisions, reached, is_partial = _search(
-            request, customer, key, sees_users=_may_view_users(request)
-        )
-        if found and not answer:
-            return HttpResponseRedirect(self.address_of(found[0]))
-        if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
-            answer = f"{answer} {display.DERIVED_KEY}"
-        repeats = match_repeats(found)
-        further = {"customer": customer, "key": key, "before": str(reached)}
-        context = {
-            "title": _("Find a request"),
-            "customer": customer,
-            "key": key,
-            "answer": answer,
-            "events": decisions,
-            "is_partial": is_partial,
-            "further": urlencode(further) if reached < inf else "",
-            "found": [self._describe_found(record, repeats.get(record.pk, [])) for record in found],
-        }
-        return self.render(request, "find.html", context)
+def show_search(pages: KeyPages, request: HttpRequest) -> HttpResponse:
+    """Search for a record. A single one opens at once."""
+    customer = _read_parameter(request, "customer")
+    key = _read_parameter(request, "key")
+    answer, found, decisions, reached, is_partial = _search(request, customer, key, sees_users=_may_view_users(request))
+    if found and not answer:
+        return HttpResponseRedirect(pages.address_of(found[0]))
+    if not found and not decisions and any(map(looks_derived, read_reference(key, current().HEADER))):
+        answer = f"{answer} {display.DERIVED_KEY}"
+    repeats = match_repeats(found)
+    further = {"customer": customer, "key": key, "before": str(reached)}
+    context = {
+        "title": _("Find a request"),
+        "customer": customer,
+        "key": key,
+        "answer": answer,
+        "events": decisions,
+        "is_partial": is_partial,
+        "further": urlencode(further) if reached < inf else "",
+        "found": [_describe_found(pages, record, repeats.get(record.pk, [])) for record in found],
+    }
+    return pages.render(request, "find.html", context)
 
-    def _describe_found(self, key: Any, repeats: list[Any]) -> dict[str, Any]:
-        return {
-            "url": self.address_of(key),
-            "request": display.describe_request(key),
-            "caller": display.describe_caller(key),
-            "state": mark_state(key),
-            "status": key.response_status,
-            "received": display.format_exact_time(key.claimed_at),
-            "key": display.shorten_key(key),
-            "repeats": [self.link_repeat(key, other) for other in repeats],
-        }
+
+def _describe_found(pages: KeyPages, key: Any, repeats: list[Any]) -> dict[str, Any]:
+    return {
+        "url": pages.address_of(key),
+        "request": display.describe_request(key),
+        "caller": display.describe_caller(key),
+        "state": mark_state(key),
+        "status": key.response_status,
+        "received": display.format_exact_time(key.claimed_at),
+        "key": display.shorten_key(key),
+        "repeats": [pages.link_repeat(key, other) for other in repeats],
+    }
 
 
 def _read_parameter(request: HttpRequest, name: str) -> str:

@@ -23,14 +23,9 @@ from ..models import IdempotencyKey
 from ..storage.contents import read_response
 from ..storage.encryption import CannotDecrypt
 from ..support import display
-from ..support.finding import find_by_ids
-from ..support.repeats import find_repeats, may_be_double
-from .base import database_of
+from .base import PATIENCE, database_of
 from .contents import response_of
 from .decision_pages import DecisionPages
-from .finding_pages import PATIENCE
-from .references import find_references
-from .story import describe_told, summarize, tell_decisions, tell_story
 
 _MOST_OF_A_BODY = 20_000
 _SEARCH_FURTHER_FOR = 0.6  # seconds, so that a page comes within one
@@ -58,6 +53,8 @@ class SingleKeyPages(DecisionPages):
         return super().change_view(request, object_id, form_url, context)
 
     def _describe(self, request: HttpRequest, key: Any) -> dict[str, Any]:
+        from .deferred import describe_told, find_references, find_repeats, may_be_double, summarize, tell_story
+
         names = {"request": display.describe_request(key), "caller": display.describe_caller(key)}
         now = time.monotonic()
         repeats = find_repeats(key, deadline=now + PATIENCE, enough_at=now + _SEARCH_FURTHER_FOR)
@@ -141,6 +138,8 @@ _OF_A_CLAIM = frozenset({"lease_now", "next_sweep", "sweeps"})
 
 
 def _has_only_history(request: HttpRequest, pk: UUID) -> bool:
+    from .deferred import find_by_ids, tell_decisions
+
     # A subclass may hide a record that is there. The search would lead back to its page.
     return bool(tell_decisions(request, [pk])) and not find_by_ids(database_of(request), [pk])
 

@@ -8,23 +8,23 @@ finds any of them by its id. Only searches read all of those, within a time limi
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from math import ceil
 from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
 from django.contrib.admin.views.main import ChangeList
 from django.core.checks import CheckMessage
+from django.core.exceptions import PermissionDenied
 from django.core.paginator import Paginator
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
-from django.utils.functional import cached_property
+from django.utils.functional import SimpleLazyObject, cached_property
 from django.utils.html import format_html
 from django.utils.translation import gettext as _, pgettext_lazy
 
-from ..checks.settings import check_hidden_databases
 from ..core.causes import Cause
 from ..models import IdempotencyKey
 from ..storage.ages import with_ages
@@ -33,10 +33,8 @@ from ..support import display
 from ..transactions.errors import error_class
 from ..transactions.state import time_limit
 from .base import URL_PREFIX, database_of, databases_of, is_unreadable, mark_state
-from .dashboard.pages import DashboardPages
-from .decision_forms import MANUAL_DECISIONS
+from .decision_pages import DECISION_SLUGS, find_decision
 from .filters import AT_MOST, FILTERS, DatabaseFilter, lists_sealed
-from .finding_pages import FindingPages
 from .key_pages import SingleKeyPages
 from .outbox_pages import OutboxPages
 from .resume_pages import ResumePages
@@ -100,7 +98,7 @@ class LimitedPaginator(_Paginator):
 
 
 @admin.register(IdempotencyKey)
-class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages, SingleKeyPages):
+class IdempotencyKeyAdmin(OutboxPages, ResumePages, SingleKeyPages):
     list_display = ("state_now", "age", "request", "caller", *_COLUMNS_OF_UNFINISHED, "attempts")
     list_display_links = ("request",)
     list_filter = FILTERS
@@ -112,6 +110,8 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
     paginator = LimitedPaginator
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
+        from ..checks.settings import check_hidden_databases  # A web worker runs no checks.
+
         return [*super().check(**kwargs), *check_hidden_databases()]
 
     def get_urls(self) -> list[Any]:
@@ -129,13 +129,37 @@ class IdempotencyKeyAdmin(DashboardPages, OutboxPages, FindingPages, ResumePages
             path("resume/", resume, name=f"{URL_PREFIX}_resume"),
             path("find/", guard(self.find), name=f"{URL_PREFIX}_find"),
         ]
-        for decision in MANUAL_DECISIONS:
-            route = f"<path:object_id>/{decision.slug}/"
-            urls.append(path(route, decide, {"decision": decision}, name=f"{URL_PREFIX}_{decision.slug}"))
+        for slug in DECISION_SLUGS:
+            decision = SimpleLazyObject(partial(find_decision, slug))
+            urls.append(path(f"<path:object_id>/{slug}/", decide, {"decision": decision}, name=f"{URL_PREFIX}_{slug}"))
         urls += super().get_urls()
         for url in urls:
             url.callback = self._explain_outage(url.callback)
         return urls
+
+    def dashboard(self, request: HttpRequest) -> HttpResponse:
+        from .deferred import show_dashboard
+
+        alias = self._open(request)
+        return show_dashboard(self, request, alias, may_resume=self.has_resume_permission(request))
+
+    def store(self, request: HttpRequest) -> HttpResponse:
+        from .deferred import show_store
+
+        return show_store(self, request, self._open(request))
+
+    def find(self, request: HttpRequest) -> HttpResponse:
+        from .deferred import show_search
+
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        return show_search(self, request)
+
+    def _open(self, request: HttpRequest) -> str:
+        """Return the database that the page is about."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        return database_of(request)
 
     def _explain_outage(self, view: Callable[..., HttpResponse]) -> Callable[..., HttpResponse]:
         @wraps(view)

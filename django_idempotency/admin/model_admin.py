@@ -18,7 +18,6 @@ from django.template.response import TemplateResponse
 from django.urls import URLPattern, reverse
 from django.utils.translation import gettext
 
-from ..checks import settings as checks
 from ..core.fingerprint import FingerprintRules
 from ..core.policy import IdempotencyPolicy
 from ..core.states import IdempotencyMode
@@ -79,7 +78,9 @@ class IdempotentModelAdmin(_ModelAdmin):
                 )
 
     def check(self, **kwargs: Any) -> list[CheckMessage]:
-        return [*super().check(**kwargs), *checks.check_model_admin(self.model, self.idempotency_policy, type(self))]
+        from ..checks.settings import check_model_admin  # A web worker runs no checks.
+
+        return [*super().check(**kwargs), *check_model_admin(self.model, self.idempotency_policy, type(self))]
 
     def _protect(self, view: Any, action: str) -> Any:
         site = getattr(self.admin_site, "name", None)  # Unit tests may pass None as the site.

@@ -7,7 +7,6 @@ from django.db.models import F
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext as _
 
-from ..outbox.staged_tasks import measure_backlog, select_unsent
 from ..storage.ages import span
 from ..storage.base import first_never
 from ..storage.dialects import Now
@@ -20,6 +19,8 @@ _AT_ONCE = 100
 
 class OutboxPages(KeyPages):
     def outbox(self, request: HttpRequest) -> HttpResponse:
+        from .deferred import measure_backlog, select_unsent
+
         if not self.has_view_permission(request):
             raise PermissionDenied
         alias = database_of(request)

@@ -16,10 +16,8 @@ from django.utils.translation import gettext as _, gettext_lazy, ngettext, pgett
 
 from ..core.causes import Cause
 from ..internals.django.admin import SELECT_ALL, SELECTED_ROWS
-from ..recovery.resuming import count_resumable, resume_keys
 from ..support.display import CAUSE_LABELS
 from .base import URL_PREFIX, KeyPages
-from .decision_forms import SweepNow
 from .filters import lists_sealed
 
 if TYPE_CHECKING:
@@ -43,6 +41,8 @@ class ResumePages(KeyPages):
 
     def has_resume_permission(self, request: HttpRequest) -> bool:
         """Whoever may have one key checked again may have many checked."""
+        from .deferred import SweepNow
+
         return self.has_view_permission(request) and request.user.has_perm(f"django_idempotency.{SweepNow.codename}")
 
     def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
@@ -89,6 +89,8 @@ class ResumePages(KeyPages):
 
     def _resume_for_a_while(self, request: HttpRequest, keys: Keys, reason: str) -> bool:
         """Tell the person how many keys were resumed. Return False if it had to stop early."""
+        from .deferred import resume_keys
+
         deadline = time.monotonic() + MOST_SECONDS
         resumed = 0
         warning = ""
@@ -109,6 +111,8 @@ class ResumePages(KeyPages):
         return not warning
 
     def _ask_to_resume(self, request: HttpRequest, keys: Keys, form: ResumeForm) -> HttpResponse:
+        from .deferred import count_resumable
+
         groups = count_resumable(keys)
         list_url = self._keep_filters(request, "changelist")
         if not groups:

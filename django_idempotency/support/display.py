@@ -8,7 +8,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta, timezone as timezones
 from math import inf
 from time import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 from django.apps import apps
@@ -24,9 +24,11 @@ from ..core.progress import StepKind, given_up_in, has_answered, was_never_execu
 from ..core.scope import endpoint_of
 from ..core.states import State
 from ..models import IdempotencyKey
-from ..recovery.decisions import Refusal
 from ..storage.contents import read_progress, read_response
 from ..storage.encryption import CannotDecrypt
+
+if TYPE_CHECKING:
+    from ..recovery.decisions import Refusal
 
 ON_SCREEN: Mapping[str, Any] = {
     "in flight": pgettext_lazy("idempotency", "running"),
@@ -262,6 +264,8 @@ def describe_radius(key: IdempotencyKey, radius: float) -> str:
 
 
 def explain_refusal(reason: Refusal) -> str:
+    from ..recovery.decisions import Refusal  # The admin imports this module in every worker.
+
     return {
         Refusal.GONE: _("Nothing was done: there is no such key, or it is free already."),
         Refusal.SEALED: _("Nothing was done: the key has its answer already."),

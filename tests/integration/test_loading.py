@@ -1,4 +1,4 @@
-"""A web worker with only the mixin imports no feature."""
+"""A web worker with only the mixin imports no feature, and the admin adds little to that."""
 
 import json
 import os
@@ -35,10 +35,21 @@ def test_a_copy_of_the_package_without_its_features_serves_and_replays(tmp_path)
     assert run(tmp_path, database, "2")["answers"] == [[201, '{"id":1}']] * 2
 
 
-@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="each database has its own store")
-@pytest.mark.django_db(transaction=True)
-def test_a_worker_with_only_the_mixin_has_imported_at_most_19000_lines_after_a_request():
+def count_lines_after_a_request():
     database = {name: connection.settings_dict[name] for name in ("ENGINE", "NAME", "USER", "PASSWORD", "HOST", "PORT")}
     served = run(ROOT, database, "1")
     assert [status for status, _ in served["answers"]] == [201]
-    assert served["lines"] <= 19_000
+    return served["lines"]
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="each database has its own store")
+@pytest.mark.django_db(transaction=True)
+def test_a_worker_with_only_the_mixin_has_imported_at_most_19000_lines_after_a_request():
+    assert count_lines_after_a_request() <= 19_000
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="each database has its own store")
+@pytest.mark.django_db(transaction=True)
+def test_a_worker_with_the_admin_and_its_urls_has_imported_at_most_23000_lines_after_a_request(monkeypatch):
+    monkeypatch.setenv("WITH_ADMIN", "yes")
+    assert count_lines_after_a_request() <= 23_000

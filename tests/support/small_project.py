@@ -2,6 +2,8 @@
 
 DATABASE is its settings as JSON. The step is "migrate", "start", or a number of requests with one key. The last line
 of the output has their responses, and the lines that the worker has imported of the variant's package.
+
+If WITH_ADMIN is set in the environment, the project has Django's admin and its URLs.
 """
 
 import io
@@ -20,6 +22,23 @@ APPS = {
     "drf-idempotencykey": "drf_idempotencykey",
 }
 
+ADMIN_APPS = ["django.contrib.admin", "django.contrib.messages", "django.contrib.sessions"]
+ADMIN_MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.contrib.auth.middleware.AuthenticationMiddleware",
+    "django.contrib.messages.middleware.MessageMiddleware",
+]
+ADMIN_PROCESSORS = [
+    "django.template.context_processors.request",
+    "django.contrib.auth.context_processors.auth",
+    "django.contrib.messages.context_processors.messages",
+]
+ADMIN_TEMPLATES = {
+    "BACKEND": "django.template.backends.django.DjangoTemplates",
+    "APP_DIRS": True,
+    "OPTIONS": {"context_processors": ADMIN_PROCESSORS},
+}
+
 urlpatterns = []
 
 
@@ -34,12 +53,27 @@ def start(variant, database):
     )
     if APPS[variant]:
         settings.INSTALLED_APPS += [APPS[variant]]
+    with_admin = os.environ.get("WITH_ADMIN")
+    if with_admin:
+        settings.INSTALLED_APPS += ADMIN_APPS
+        settings.MIDDLEWARE += ADMIN_MIDDLEWARE
+        settings.TEMPLATES = [ADMIN_TEMPLATES]
+        settings.STATIC_URL = "/static/"
 
     from django.core.wsgi import get_wsgi_application
 
     application = get_wsgi_application()
     add_viewset(find_mixins(variant))
+    if with_admin:
+        add_admin()
     return application
+
+
+def add_admin():
+    from django.contrib import admin
+    from django.urls import path
+
+    urlpatterns.append(path("admin/", admin.site.urls))
 
 
 def find_mixins(variant):

@@ -9,7 +9,6 @@ from datetime import datetime, timedelta, timezone as timezones
 from functools import partial
 from typing import Any
 
-from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse
 from django.utils import timezone
 from django.utils.formats import date_format
@@ -33,8 +32,7 @@ from ...support.incident_texts import (
     write_notices,
 )
 from ...transactions.state import time_limit
-from ..base import database_of, databases_of
-from ..resume_pages import ResumePages
+from ..base import KeyPages, databases_of
 from . import data, figures
 from .figures import format_number
 from .series import DEFAULT, RANGES, Range, find_peaks
@@ -49,76 +47,70 @@ HEADLINES_AT_ONCE = 3
 """The table below them has all."""
 
 
-class DashboardPages(ResumePages):
-    def dashboard(self, request: HttpRequest) -> HttpResponse:
-        alias = self._open(request)
-        with time_limit(alias):
-            claims = count_claims(alias)
-        address = partial(self.address, alias)
-        context = {
-            "title": _("Dashboard of idempotency keys"),
-            "alias": alias,
-            "may_resume": self.has_resume_permission(request),
-            "databases": _offer_databases(request, alias),
-            "outbox_url": address("outbox"),
-            "store_url": address("store"),
-            **self._describe_attention(alias, claims),
-            **_describe_unfinished(alias, address),
-            **_describe_requests(request, alias, claims, address),
-            "signs": find_signs(alias) if "signs" in request.GET else None,
-            "search_url": address("dashboard", signs="records"),
-        }
-        return self.render(request, "dashboard.html", context)
+def show_dashboard(pages: KeyPages, request: HttpRequest, alias: str, *, may_resume: bool) -> HttpResponse:
+    with time_limit(alias):
+        claims = count_claims(alias)
+    address = partial(pages.address, alias)
+    context = {
+        "title": _("Dashboard of idempotency keys"),
+        "alias": alias,
+        "may_resume": may_resume,
+        "databases": _offer_databases(request, alias),
+        "outbox_url": address("outbox"),
+        "store_url": address("store"),
+        **_describe_attention(pages, alias, claims),
+        **_describe_unfinished(alias, address),
+        **_describe_requests(request, alias, claims, address),
+        "signs": find_signs(alias) if "signs" in request.GET else None,
+        "search_url": address("dashboard", signs="records"),
+    }
+    return pages.render(request, "dashboard.html", context)
 
-    def store(self, request: HttpRequest) -> HttpResponse:
-        alias = self._open(request)
-        partitions = data.plan_pruning(alias)
-        sample = data.sample_storage(alias)
-        total = None
-        if partitions is not None:
-            total = sum(each.partition.size for each in partitions)
-        n = len(sample or ())
-        context = {
-            "title": _("Partitions and storage of idempotency keys"),
-            "databases": _offer_databases(request, alias),
-            "faults": data.find_faults(alias),
-            "partitions": figures.draw_partitions(partitions, datetime.now(timezones.utc)) if partitions else None,
-            "shares": None if sample is None else figures.list_shares(sample, total),
-            "sampled": ngettext("%d sealed record", "%d sealed records", n) % n,
-        }
-        return self.render(request, "store.html", context)
 
-    def _open(self, request: HttpRequest) -> str:
-        """Return the database that the page is about."""
-        if not self.has_view_permission(request):
-            raise PermissionDenied
-        return database_of(request)
+def show_store(pages: KeyPages, request: HttpRequest, alias: str) -> HttpResponse:
+    partitions = data.plan_pruning(alias)
+    sample = data.sample_storage(alias)
+    total = None
+    if partitions is not None:
+        total = sum(each.partition.size for each in partitions)
+    n = len(sample or ())
+    context = {
+        "title": _("Partitions and storage of idempotency keys"),
+        "databases": _offer_databases(request, alias),
+        "faults": data.find_faults(alias),
+        "partitions": figures.draw_partitions(partitions, datetime.now(timezones.utc)) if partitions else None,
+        "shares": None if sample is None else figures.list_shares(sample, total),
+        "sampled": ngettext("%d sealed record", "%d sealed records", n) % n,
+    }
+    return pages.render(request, "store.html", context)
 
-    def _describe_attention(self, alias: str, claims: Sequence[ClaimsInFlight]) -> dict[str, Any]:
-        """Return what needs somebody, and what resolves itself."""
-        resolving = []
-        for state in ("held", "stale"):
-            number = sum(getattr(each, state) for each in claims)
-            if number:
-                url = self.address(alias, "changelist", state=state)
-                resolving.append((format_number(number), ON_SCREEN[state], url))
-        n = sum(each.needs_review for each in claims)
-        undecided = data.list_undecided(alias, CLAIMS_AT_ONCE) if n else []
-        return {
-            "needing": ngettext("%s request needs a decision", "%s requests need a decision", n) % format_number(n),
-            "oldest": format_duration(undecided[0].age) if undecided else "",
-            "undecided": [self._describe_undecided(key) for key in undecided],
-            "undecided_url": self.address(alias, "changelist", state="needs_review") if n > CLAIMS_AT_ONCE else "",
-            "resolving": resolving,
-            "running": format_number(sum(each.running for each in claims)),
-            "running_url": self.address(alias, "changelist"),
-            "last_sweep": _describe_last_sweep(alias),
-            "faults": data.find_faults(alias),
-        }
 
-    def _describe_undecided(self, key: Any) -> tuple[str, ...]:
-        reason = capfirst(Truncator(key.held_reason or "").chars(90))
-        return format_duration(key.age), describe_request(key), describe_caller(key), reason, self.address_of(key)
+def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFlight]) -> dict[str, Any]:
+    """Return what needs somebody, and what resolves itpages."""
+    resolving = []
+    for state in ("held", "stale"):
+        number = sum(getattr(each, state) for each in claims)
+        if number:
+            url = pages.address(alias, "changelist", state=state)
+            resolving.append((format_number(number), ON_SCREEN[state], url))
+    n = sum(each.needs_review for each in claims)
+    undecided = data.list_undecided(alias, CLAIMS_AT_ONCE) if n else []
+    return {
+        "needing": ngettext("%s request needs a decision", "%s requests need a decision", n) % format_number(n),
+        "oldest": format_duration(undecided[0].age) if undecided else "",
+        "undecided": [_describe_undecided(pages, key) for key in undecided],
+        "undecided_url": pages.address(alias, "changelist", state="needs_review") if n > CLAIMS_AT_ONCE else "",
+        "resolving": resolving,
+        "running": format_number(sum(each.running for each in claims)),
+        "running_url": pages.address(alias, "changelist"),
+        "last_sweep": _describe_last_sweep(alias),
+        "faults": data.find_faults(alias),
+    }
+
+
+def _describe_undecided(pages: KeyPages, key: Any) -> tuple[str, ...]:
+    reason = capfirst(Truncator(key.held_reason or "").chars(90))
+    return format_duration(key.age), describe_request(key), describe_caller(key), reason, pages.address_of(key)
 
 
 def _describe_unfinished(alias: str, address: Callable[..., str]) -> dict[str, Any]:

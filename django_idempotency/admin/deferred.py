@@ -1,0 +1,25 @@
+"""What the pages need beyond their registration. It is imported by the first page that somebody opens.
+
+Methods import from this module, and not from those that it names. A second thread then waits here until all are loaded.
+If two threads entered a package such as ``operations`` by different modules, Python could raise a deadlock error.
+"""
+
+# Whole packages first, since a view in another thread may be importing one of them.
+from .. import operations, outbox, recovery  # noqa: F401
+from ..operations.hold_reasons import describe
+from ..outbox.staged_tasks import measure_backlog, select_unsent
+from ..recovery.decisions import Refusal, Refused
+from ..recovery.resuming import count_resumable, resume_keys, select_keys
+from ..support.finding import find_by_ids
+from ..support.repeats import find_repeats, may_be_double
+from .dashboard.pages import show_dashboard, show_store
+from .decision_forms import MANUAL_DECISIONS, SweepNow
+from .finding_pages import show_search
+from .references import find_references
+from .story import describe_told, summarize, tell_decisions, tell_story
+
+__all__ = [
+    "MANUAL_DECISIONS", "Refusal", "Refused", "SweepNow", "count_resumable", "describe", "describe_told", "find_by_ids",
+    "find_references", "find_repeats", "may_be_double", "measure_backlog", "resume_keys", "select_keys",
+    "select_unsent", "show_dashboard", "show_search", "show_store", "summarize", "tell_decisions", "tell_story",
+]  # fmt: skip
