@@ -34,6 +34,7 @@ class ActionRow(WatchedRow):
         self._rivals: set[UUID] = set()
         self._others: set[UUID] = set()
         self._first: UUID | None = None
+        self._wrote_before_first = False
         self._unfinished: set[UUID] = set()
         self._finished: dict[UUID, Reservation] = {}
 
@@ -75,6 +76,8 @@ class ActionRow(WatchedRow):
 
         # A view in PHASED mode is refused before it writes, whatever it did before.
         wrote_first = self.has_written and not self._first and self._refusal and is_of_function(claim.row.scope)
+        if wrote_first:
+            self._wrote_before_first = True
         self.has_written = True
         self._first = self._first or record_id
         self._rivals.discard(record_id)
@@ -97,8 +100,9 @@ class ActionRow(WatchedRow):
         has_raised = False
         if self._unfinished:
             _leave_to_finisher(self, min(self._unfinished))
+            # Without an earlier write, the operation is the work of the action, such as a payment, and not its mail.
             # After another operation, it could be the payment that a repeated action would reach unchecked.
-            if has_succeeded and self._refusal and self._first and self._unfinished == {self._first}:
+            if has_succeeded and self._wrote_before_first and self._first and self._unfinished == {self._first}:
                 self.reservation.note(Note.SUCCEEDED, self._first).take(LONGEST_OPERATION)
         else:
             has_raised = self.raise_if_changed()

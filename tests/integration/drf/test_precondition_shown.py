@@ -215,7 +215,12 @@ class TestActionThatSucceedsWithoutItsOperation:
             send_mail(view, order)
             return Response(status=201)
 
-        send = serve_model(model, **named("confirm", send_mail), **named("pay", pay_and_mail))
+        def save_and_mail(view, order):
+            order.save()
+            send_mail(view, order)
+
+        actions = named("confirm", save_and_mail) | named("remind", send_mail) | named("pay", pay_and_mail)
+        send = serve_model(model, **actions)
         return lambda name: send("post", f"1/{name}", if_match=send("get", "1")["ETag"]).status_code
 
     def test_a_fresh_tag_pays_although_the_mail_is_unfinished(self, post):
@@ -223,6 +228,47 @@ class TestActionThatSucceedsWithoutItsOperation:
 
     def test_the_same_operation_is_refused_because_it_may_be_a_payment(self, post):
         assert [post("confirm"), post("confirm")] == [200, 412]
+
+    def test_a_payment_is_refused_if_the_action_wrote_nothing_before_its_mail(self, post):
+        assert ([post("remind"), post("pay")], self.charge.call_count) == ([200, 412], 0)
+
+
+@without_keys
+class TestActionThatHidesTheTimeoutOfItsPayment:
+    @pytest.fixture
+    def pay_in_both_ways(self, model, serve_model):
+        """Return a function that pays by card and by wallet. It returns the statuses and the number of charges."""
+        charge = Mock(side_effect=[TimeoutError, "paid"])
+        card, wallet = declare_once("card", charge), declare_once("wallet", charge)
+
+        def play(status, *, saves=None):
+            def by_card(view, order):
+                if saves == "before":
+                    order.save()
+                with suppress(OutcomeUnknown):
+                    card(key=order.pk)
+                if saves == "after":
+                    order.save()
+                return Response({"status": "processing"}, status=status)
+
+            send = serve_model(
+                model, **named("card", by_card), **named("wallet", lambda _, order: wallet(key=order.pk))
+            )
+            responses = [send("post", f"1/{way}", if_match=send("get", "1")["ETag"]) for way in ("card", "wallet")]
+            return [response.status_code for response in responses], charge.call_count
+
+        return play
+
+    @pytest.mark.parametrize("saves", [None, "after"])
+    def test_a_fresh_tag_does_not_pay_in_another_way(self, pay_in_both_ways, saves):
+        assert pay_in_both_ways(200, saves=saves) == ([200, 412], 1)
+
+    def test_after_an_earlier_write_200_lets_the_other_way_charge_as_the_manual_warns(self, pay_in_both_ways):
+        assert pay_in_both_ways(200, saves="before") == ([200, 200], 2)
+
+    @pytest.mark.parametrize("status", [202, 503])
+    def test_after_an_earlier_write_202_and_503_keep_the_other_way_from_charging(self, pay_in_both_ways, status):
+        assert pay_in_both_ways(status, saves="before") == ([status, 412], 1)
 
 
 @without_keys
