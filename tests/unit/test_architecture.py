@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from tests.programs.protections import EXPECTED_IN
 from tests.support.releases import ROOT
 
 pytestmark = pytest.mark.wide
@@ -12,6 +13,7 @@ pytestmark = pytest.mark.wide
 PAGE = (ROOT / "docs/explanation/architecture.md").read_text(encoding="utf-8")
 ARGUMENT = PAGE.split("\n## ")[1]
 STEPS = re.split(r"\n\d\. ", ARGUMENT)[1:]
+SAFEGUARDS = PAGE.split("\n## Tests of the safeguards")[1].split("\n## ")[0]
 
 
 def count_lines(file, name):
@@ -63,3 +65,11 @@ def test_each_step_of_the_argument_names_a_test_that_exists_and_runs_on_both_pat
         (name,) = re.findall(r"`(test_\w+)`", step)
         assert f"def {name}(" in tests
         assert re.search(rf"@(both|claim_paths\.on_both\(\))\s+def {name}\(", tests), name
+
+
+def test_each_safeguard_can_be_taken_out_and_its_test_is_in_the_file_that_must_notice():
+    _header, _rule, *rows = (line for line in SAFEGUARDS.splitlines() if line.startswith("|"))
+    assert rows
+    for row in rows:
+        _step, _safeguard, protection, test = (cell.strip(" `") for cell in row.strip("|").split("|"))
+        assert f"def {test}(" in (ROOT / EXPECTED_IN[protection]).read_text(encoding="utf-8"), row
