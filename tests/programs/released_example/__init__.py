@@ -1,0 +1,1 @@
+"""The latest release's tests, unchanged, on today's package."""

@@ -1,0 +1,14 @@
+"""The tests of the latest release that may fail on today's package. Empty the table after each release.
+
+An entry names a test as the run prints it. Without its brackets, the name stands for all cases of the test. The path
+of a file stands only for an error in importing that file, and then none of its tests run.
+"""
+
+from .verdict import Reason
+
+MAY_FAIL: dict[str, tuple[Reason, str]] = {
+    "tests/unit/test_docs.py::test_what_the_pages_take_from_the_code_is_up_to_date": (
+        Reason.CHANGED_WORDING,
+        "It compares the texts in the package with their copies in the release's docs, word for word.",
+    ),
+}
