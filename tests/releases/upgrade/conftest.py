@@ -9,10 +9,19 @@ import pytest
 from django.db import connection
 
 from tests.conftest import is_mysql
-from tests.support.releases import FORMATS, ROOT, export
+from tests.support.releases import FORMATS, LATEST_RELEASE, RELEASES, ROOT, export
 
 from . import cases
 from .workers import running, scratch_database
+
+# The commit that began a format has left records. But unless it is a release, nobody runs its workers.
+DEPLOYED_FORMATS = [number for number, commit in FORMATS.items() if commit in RELEASES.values()]
+
+
+def name_fixtures(formats):
+    """Name the fixtures of these formats, and that of the latest release, whose format is not filled twice."""
+    earlier = [f"from_format_{number}" for number in formats if FORMATS[number] != LATEST_RELEASE]
+    return [*earlier, "from_latest_release"]
 
 
 @pytest.fixture(scope="module")
@@ -22,16 +31,17 @@ def folder(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def release(folder, request):
-    """Returns the code of a format."""
+    """Returns the code of a format by its number, or that of the "latest" release."""
 
     @cache
     def code(number):
         if number == 1 and connection.vendor == "mysql":
             pytest.skip("format 1 did not support MariaDB")
-        if number <= 3 and is_mysql(request.config):
+        if number in (1, 2, 3) and is_mysql(request.config):
             pytest.skip("formats 1 to 3 did not support MySQL")
+        commit = LATEST_RELEASE if number == "latest" else FORMATS[number]
         try:
-            return export(FORMATS[number], folder / f"format{number}")
+            return export(commit, folder / f"format-{number}")
         except RuntimeError as error:
             if os.environ.get("CI"):
                 raise
@@ -88,7 +98,18 @@ def from_format_7(release, folder):
     yield from _deploy_beside(release(7), folder, [*cases.FUNCTIONS, "typed"])
 
 
-@pytest.fixture(params=[f"from_format_{number}" for number in FORMATS if number >= 2])
+@pytest.fixture(scope="module")
+def from_latest_release(release, folder):
+    yield from _deploy_beside(release("latest"), folder, [*cases.FUNCTIONS, "typed"])
+
+
+@pytest.fixture(params=name_fixtures(number for number in FORMATS if number >= 2))
+def since_format_2(request):
+    """For what format 1 did not store, such as the results of functions."""
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture(params=name_fixtures(DEPLOYED_FORMATS))
 def rolling(request):
     return request.getfixturevalue(request.param)
 
@@ -105,7 +126,7 @@ def _deploy_beside(code, folder, functions):
             yield upgrade
 
 
-@pytest.fixture(params=[f"from_format_{number}" for number in FORMATS])
+@pytest.fixture(params=name_fixtures(FORMATS))
 def upgrade(request):
     upgrade = request.getfixturevalue(request.param)
     said = len(upgrade.new.log.read_text())

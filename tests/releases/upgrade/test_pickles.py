@@ -25,7 +25,7 @@ pickle.dump({each.__name__: each for each in ours}, sys.stdout.buffer)
 """
 
 
-@pytest.mark.parametrize("number", list(FORMATS)[1:])
+@pytest.mark.parametrize("number", [*list(FORMATS)[1:], "latest"])
 def test_pickle_finds_each_error_of_an_earlier_release(release, number):
     errors = pickle.loads(subprocess.check_output([sys.executable, "-c", PICKLE_ERRORS], cwd=release(number)))
     assert "NotStorable" in errors

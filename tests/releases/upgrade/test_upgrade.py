@@ -22,6 +22,9 @@ pytestmark = pytest.mark.wide
 
 each_sealed = pytest.mark.parametrize("case", cases.SEALED, ids=lambda case: case["key"])
 each_function = pytest.mark.parametrize("name", cases.FUNCTIONS)
+since_format_4 = pytest.mark.parametrize(
+    "rolling", ["from_format_4", "from_format_5", "from_format_6", "from_latest_release"], indirect=True
+)
 on_postgresql = pytest.mark.skipif(connection.vendor != "postgresql", reason="needs PostgreSQL")
 
 
@@ -53,9 +56,9 @@ def test_an_old_record_is_replayed_byte_for_byte_and_refuses_a_changed_body(upgr
 
 
 @each_function
-def test_an_old_result_of_a_function_is_returned_and_refuses_changed_arguments(rolling, name):
-    new = rolling.new
-    assert new.ask("call", function=name, intent=name, amount=1) == rolling.results[name]
+def test_an_old_result_of_a_function_is_returned_and_refuses_changed_arguments(since_format_2, name):
+    new = since_format_2.new
+    assert new.ask("call", function=name, intent=name, amount=1) == since_format_2.results[name]
     assert new.ask("call", function=name, intent=name, amount=2) == {"refused": "key-reused"}
     assert runs(new, name) == 1
 
@@ -96,8 +99,8 @@ def test_the_migrated_schema_equals_a_fresh_one(upgrade, fresh_schema, part):
 
 
 @on_postgresql
-def test_the_sql_functions_of_a_release_are_installed_unchanged(rolling, fresh_schema):
-    released = rolling.schema_before["functions"]
+def test_the_sql_functions_of_a_release_are_installed_unchanged(since_format_2, fresh_schema):
+    released = since_format_2.schema_before["functions"]
     assert released
     assert {name: fresh_schema["functions"].get(name) for name in released} == released
 
@@ -128,8 +131,9 @@ def test_old_and_new_workers_return_each_others_results(pair, name):
     assert runs(second, key) == 1
 
 
-def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(rolling):
-    assert rolling.new.ask("call", function="lookalike", intent="lookalike") == rolling.results["lookalike"]
+def test_an_old_call_that_spelled_out_a_default_is_replayed_without_it(since_format_2):
+    result = since_format_2.new.ask("call", function="lookalike", intent="lookalike")
+    assert result == since_format_2.results["lookalike"]
 
 
 def test_old_and_new_workers_resume_with_json_that_looks_like_typed_values(pair):
@@ -290,7 +294,7 @@ def test_typed_values_of_format_3_come_back_with_their_types(from_format_3):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("number", [3, 4, 5, 6])
+@pytest.mark.parametrize("number", [3, 4, 5, 6, "latest"])
 def test_an_operation_that_an_earlier_format_has_encrypted_is_finished(release, folder, monkeypatch, number):
     monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
     case = cases.request("secret", "/drf/phased/")
@@ -338,7 +342,7 @@ def test_old_workers_leave_a_call_that_was_not_executed_to_new_ones(rolling):
     assert "returned" in rolling.new.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5", "from_format_6"], indirect=True)
+@since_format_4
 def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pair):
     first, second, key = pair
     call = {"function": "busy_bank", "intent": key}
@@ -347,7 +351,7 @@ def test_old_and_new_workers_finish_each_others_calls_that_were_not_executed(pai
     assert "returned" in second.ask("call", **call)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_4", "from_format_5", "from_format_6"], indirect=True)
+@since_format_4
 def test_old_and_new_sweepers_send_each_others_staged_tasks(pair):
     first, second, _ = pair
     first.ask("stage_task", text="first")
@@ -377,7 +381,7 @@ def test_a_lost_task_that_format_6_has_sent_before_the_migration_is_sent_again(r
             assert_sent_again(lost, "lost", sweeper=new, worker=new)
 
 
-@pytest.mark.parametrize("rolling", ["from_format_6"], indirect=True)
+@pytest.mark.parametrize("rolling", ["from_format_6", "from_latest_release"], indirect=True)
 def test_old_and_new_workers_send_each_others_lost_tasks_again_and_run_the_copies(pair):
     first, second, key = pair
     (lost,) = first.ask("send_reminder", intent=key)
@@ -446,11 +450,11 @@ def test_format_5_continues_an_operation_with_a_reserved_etag_in_a_retry_but_not
 
 
 @pytest.mark.parametrize("finisher", ["old", "new"])
-def test_format_7_finishes_and_replays_an_operation_with_the_note_that_a_call_was_given_up(from_format_7, finisher):
+def test_old_and_new_workers_finish_and_replay_an_operation_whose_call_was_given_up(from_latest_release, finisher):
     call = {"function": "gives_up", "intent": f"given-up-{finisher}"}
     for _ in range(2):
-        assert from_format_7.new.ask("call", **call) == {"refused": "outcome-unknown"}
-        from_format_7.new.ask("age_claims")
+        assert from_latest_release.new.ask("call", **call) == {"refused": "outcome-unknown"}
+        from_latest_release.new.ask("age_claims")
     for name in (finisher, "old", "new"):
-        assert getattr(from_format_7, name).ask("call", **call) == {"returned": "'declined'"}
-    assert runs(from_format_7.new, call["intent"]) == 2
+        assert getattr(from_latest_release, name).ask("call", **call) == {"returned": "'declined'"}
+    assert runs(from_latest_release.new, call["intent"]) == 2
