@@ -1,5 +1,7 @@
 """Idempotency keys for Django: a retried POST neither acts twice nor loses its answer."""
 
+from typing import TYPE_CHECKING
+
 from .core.errors import (
     IdempotencyError,
     KeyReused,
@@ -10,6 +12,7 @@ from .core.errors import (
     StoreUnavailable,
 )
 from .core.fingerprint import FingerprintRules
+from .core.lazy_modules import import_attribute
 from .core.outcome_rules import Decision, OutcomeRules
 from .core.policy import BodyCodec, IdempotencyPolicy, PolicyError
 from .core.states import IdempotencyMode
@@ -36,3 +39,13 @@ __all__ = [
     "StoreUnavailable",
     "register_type",
 ]
+
+_DOCUMENTED_MODULES = (
+    "admin awaiting client drf failpoints functions http keys models monitoring ninja operations outbound outbox "
+    "recovery routers schedules scopes signals signatures stripe tasks testing urls webhooks"
+)
+
+if not TYPE_CHECKING:  # A type checker would accept every misspelled name.
+
+    def __getattr__(name: str) -> object:
+        return import_attribute(__name__, name, _DOCUMENTED_MODULES.split())

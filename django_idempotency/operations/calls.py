@@ -55,7 +55,7 @@ def attempt_call(
             return call
         backoff = find_backoff(options, call, now=now, at_least=error.retry_after)
         give_up_at = now + time_until_given_up(options, call, now=now)
-        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call, error, backoff, give_up_at))
+        raise OutcomeUnknown from claim.note_doubt(UnexecutedCall(call, error, claim.store.alias, backoff, give_up_at))
     except MayNotSendAgain as error:
         claim.note_doubt(error)
         raise
@@ -78,7 +78,7 @@ def _leave_in_doubt(claim: PhasedClaim, call: Step, error: Exception) -> Step:
     """:raises OutcomeUnknown: unless an answer has come from outside meanwhile."""
     if answered := claim.accept_outside_answer(call):
         return answered
-    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call, error))
+    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call, error, claim.store.alias))
 
 
 def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: Step) -> Step:

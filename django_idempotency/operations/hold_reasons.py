@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import InterfaceError, OperationalError
+from django.db import DEFAULT_DB_ALIAS, InterfaceError, OperationalError
 
 from ..core.causes import Cause, Reason
 from ..core.errors import LeaseLost, LoggableError, NeedsReview, OutcomeUnknown, StoreUnavailable
@@ -26,11 +26,11 @@ class UnansweredCall(LoggableError):
 
     names_step = True
 
-    def __init__(self, call: Step, error: Exception) -> None:
+    def __init__(self, call: Step, error: Exception, key_alias: str = DEFAULT_DB_ALIAS) -> None:
         what = "got no clear answer:" if isinstance(_unwrap(error), LoggableError) else "ended in"
         super().__init__(f"{name_step(call)} {what} {describe(error)}")
         self.__cause__ = error
-        self.hold_cause = find_cause(error, otherwise=Cause.NO_ANSWER)
+        self.hold_cause = find_cause(error, key_alias, otherwise=Cause.NO_ANSWER)
 
 
 class UnexecutedCall(LoggableError):
@@ -38,10 +38,10 @@ class UnexecutedCall(LoggableError):
 
     names_step = True
 
-    def __init__(self, call: Step, error: Exception, backoff: float, give_up_at: float) -> None:
+    def __init__(self, call: Step, error: Exception, key_alias: str, backoff: float, give_up_at: float) -> None:
         why = f" ({describe(error)})" if error.__cause__ else ""
         super().__init__(f"{name_step(call)} was not executed{why}{_TRIED_AGAIN}")
-        self.hold_cause = find_cause(error, otherwise=Cause.NOT_EXECUTED)
+        self.hold_cause = find_cause(error, key_alias, otherwise=Cause.NOT_EXECUTED)
         self.__cause__, self.backoff = error, backoff
         self.system = call.system
         self.give_up_at = give_up_at
@@ -132,7 +132,9 @@ def build_reason(error: BaseException, progress: Progress | None, origin: Origin
         return Reason(text, error.hold_cause, name)
     if isinstance(error, LeaseLost):
         return Reason(f"another attempt took the key over {origin.place}", Cause.OTHER, name)
-    if isinstance(error, OperationalError | InterfaceError | StoreUnavailable):
+    is_database_error = isinstance(error, OperationalError | InterfaceError)
+    is_other_system = origin.cause is Cause.NO_ANSWER  # A resolver may have asked another database.
+    if isinstance(error, StoreUnavailable) or (is_database_error and not is_other_system):
         return Reason(f"the database failed with {name} {origin.place}", Cause.DATABASE, name)
     if not isinstance(error, Exception):
         return Reason(f"the worker was stopped by {name} {origin.place}", Cause.WORKER_GONE, name)

@@ -6,10 +6,11 @@ This only chooses the cause that people see. Whether a call may have had its eff
 from __future__ import annotations
 
 from django.core.exceptions import ImproperlyConfigured, ObjectDoesNotExist
-from django.db import DataError, IntegrityError, InterfaceError, OperationalError, ProgrammingError
+from django.db import DataError, IntegrityError, InterfaceError, OperationalError, ProgrammingError, connections
 
 from ..core.causes import Cause
 from ..core.errors import LoggableError
+from ..internals.django import db
 from ..internals.http_clients import has_failed_to_prepare
 
 REFUSED_CREDENTIALS = (401, 403)
@@ -20,14 +21,20 @@ _OF_DJANGO = (ImproperlyConfigured, ObjectDoesNotExist, DataError, IntegrityErro
 _OF_HTTPX = ("UnsupportedProtocol", "LocalProtocolError")  # A URL or a header is invalid. httpx may not be installed.
 
 
-def find_cause(error: BaseException, *, otherwise: Cause) -> Cause:
+def find_cause(error: BaseException, key_alias: str, *, otherwise: Cause) -> Cause:
     """Return the cause of an error in a call or a resolver. It is ``otherwise`` if the other system may be at fault."""
     if isinstance(error, OperationalError | InterfaceError):
-        return Cause.DATABASE
+        return otherwise if _has_other_database_failed(key_alias) else Cause.DATABASE
     # A NotExecuted, and the error of a client library, may only pass another error on.
     if _is_mistake(error) or (error.__cause__ is not None and _is_mistake(error.__cause__)):
         return Cause.CODE_ERROR
     return otherwise
+
+
+def _has_other_database_failed(key_alias: str) -> bool:
+    """A database other than that of the key is another system. Django's errors do not name their connection."""
+    others = [each for each in connections.all(initialized_only=True) if each.alias != key_alias]
+    return any(map(db.had_errors, others))
 
 
 def _is_mistake(error: BaseException) -> bool:

@@ -57,12 +57,12 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
 
     next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=found is not None)
     if next_step is NextStep.WAIT and found is not None:
-        claim.origin = _blame_resolver(call, found)
+        claim.origin = _blame_resolver(call, found, claim.store.alias)
         raise found
     if next_step is NextStep.REVIEW:
         if found is None:
             raise refuse_resend(call, options)
-        reason = build_reason(found, progress, _blame_resolver(call, found))
+        reason = build_reason(found, progress, _blame_resolver(call, found, claim.store.alias))
         raise UndecidableCall(f"{reason}; the call may not be sent again") from found
     if not isinstance(found, NotKnownYet | None):
         logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=found)
@@ -74,8 +74,8 @@ def _would_send(definition: Definition, call: Step, *, now: float, is_retry: boo
     return decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=False) is NextStep.SEND
 
 
-def _blame_resolver(call: Step, error: Exception) -> Origin:
-    cause = find_cause(error, otherwise=Cause.NO_ANSWER)
+def _blame_resolver(call: Step, error: Exception, key_alias: str) -> Origin:
+    cause = find_cause(error, key_alias, otherwise=Cause.NO_ANSWER)
     return Origin(f"in the resolver that asks about {name_step(call)}", type(error), cause)
 
 

@@ -1,0 +1,16 @@
+"""Modules as attributes of their package, which are imported on first use."""
+
+from collections.abc import Collection
+from importlib import import_module
+from types import ModuleType
+
+
+def import_attribute(package: str, name: str, modules: Collection[str]) -> ModuleType:
+    """Do the work of a package's ``__getattr__``."""
+    missing = f"module {package!r} has no attribute {name!r}"
+    if name not in modules:
+        raise AttributeError(missing)
+    try:
+        return import_module(f"{package}.{name}")
+    except ImportError as error:  # hasattr() must still answer if the module needs an extra that is not installed.
+        raise AttributeError(f"{missing}: {error}") from error

@@ -1,0 +1,56 @@
+"""After ``import django_idempotency``, each documented module is an attribute, which is imported on first use."""
+
+import re
+
+import pytest
+
+from tests.support.releases import ROOT
+from tests.unit.test_importing import python
+
+pytestmark = pytest.mark.wide
+
+REFERENCE = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8")
+
+SET_UP = """
+import sys, django, django_idempotency
+from django.conf import settings
+settings.configure(INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"])
+django.setup()
+"""
+
+
+def test_a_documented_module_is_imported_when_its_attribute_is_first_used():
+    script = """
+assert "django_idempotency.functions" not in sys.modules
+print(django_idempotency.functions.once.__name__, django_idempotency.monitoring.reconciling.Reconciliation.__name__)
+"""
+    ran = python(SET_UP + script)
+    assert (ran.stderr, ran.stdout) == ("", "once Reconciliation\n")
+
+
+def test_each_module_of_the_reference_is_an_attribute():
+    """Stand-ins are imported, because some modules need an extra, and one module would import another."""
+    modules = re.findall(r"^\| `(django_idempotency\.[\w.]+)` \|", REFERENCE, re.MULTILINE)
+    assert len(modules) > 20
+    script = f"""
+import django_idempotency.monitoring, sys
+from types import ModuleType
+for name in {[*modules, "django_idempotency.models"]}:
+    stand_in = sys.modules[name] = ModuleType(name)
+    assert eval(name) is stand_in, name
+"""
+    assert python(script).stderr == ""
+
+
+def test_an_unknown_name_and_a_module_without_its_extra_are_no_attributes():
+    script = """
+sys.modules["ninja"] = None
+print(hasattr(django_idempotency, "misspelled"), hasattr(django_idempotency, "ninja"))
+try:
+    from django_idempotency import ninja
+except ImportError as error:
+    print(error.name)
+"""
+    ran = python(SET_UP + script)
+    assert (ran.stderr, ran.stdout.split()[:2]) == ("", ["False", "False"])
+    assert "django_idempotency" not in ran.stdout.split()[2], "The error must name what is missing."
