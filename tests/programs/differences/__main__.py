@@ -14,7 +14,7 @@ from example_project.demo.postgres import PostgresServer
 from tests.support.releases import RELEASES, ROOT, export
 
 from .corrected import CORRECTED, Difference
-from .programs import generate
+from .programs import DEFAULT_SEEDS, generate
 
 LATEST = list(RELEASES)[-1]
 
@@ -30,14 +30,7 @@ def play_on(versions, seeds):
             (folder / "django_idempotency").symlink_to(code / "django_idempotency")
             server = PostgresServer()
             stack.callback(server.stop)
-            command = [
-                sys.executable,
-                "-m",
-                "tests.programs.differences.worker",
-                server.url,
-                str(seeds.start),
-                str(seeds.stop),
-            ]
+            command = [sys.executable, "-m", "tests.programs.differences.worker", server.url, *map(str, seeds)]
             environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(folder), str(ROOT)])}
             workers[folder] = stack.enter_context(subprocess.Popen(command, cwd=folder, env=environment))
             stack.callback(workers[folder].kill)
@@ -68,14 +61,16 @@ def show(difference, versions):
                 f"      {version:>8}: sent {result.sent}, got {result.error or result.status} with {result.shown}; "
                 f"order {result.order} at {result.version}, related {result.related}, calls {result.calls}"
             )
+    if difference.is_second_charge:
+        print(f"  A SECOND CHARGE: {versions[1]} has {difference.new.charges}, where {versions[0]} answers 412.")
 
 
 def main():
     parser = ArgumentParser(description=__doc__)
     parser.add_argument("--old", choices=RELEASES, default=LATEST)
     parser.add_argument("--new", choices=[*RELEASES, "checkout"], default="checkout")
-    parser.add_argument("--seed", type=int, default=0, help="that of the first program")
-    parser.add_argument("--programs", type=int, default=300)
+    parser.add_argument("--seed", type=int, default=DEFAULT_SEEDS.start, help="that of the first program")
+    parser.add_argument("--programs", type=int, default=len(DEFAULT_SEEDS))
     options = parser.parse_args()
     versions = (options.old, options.new)
     seeds = range(options.seed, options.seed + options.programs)

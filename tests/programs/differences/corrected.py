@@ -22,6 +22,34 @@ class Difference:
     def new(self):
         return self.news[self.number]
 
+    @property
+    def before(self):
+        return self.news[self.number - 1]
 
-CORRECTED = {}
+    @property
+    def is_second_charge(self):
+        return self.old.status == 412 and 0 < len(self.old.charges) < len(self.new.charges)
+
+    def action(self, number):
+        return self.program.actions.get(self.program.moves[number].kind)
+
+    def find_hidden_timeouts(self):
+        """Yield the name of each unfinished operation whose action had a tag, wrote nothing first, and succeeded."""
+        for name, number in self.before.unfinished:
+            action, result = self.action(number), self.news[number]
+            has_succeeded = result.status < 400 and result.status != 202
+            if result.sent and has_succeeded and action.hides_timeout_at_start and action.operations[0].name == name:
+                yield name
+
+
+def refuses_after_a_hidden_timeout(difference):
+    action, new = difference.action(difference.number), difference.new
+    starts_operation = bool(action and action.operations)
+    is_refused = new.sent is not None and new.status == 412 and new.calls == difference.before.calls
+    return starts_operation and is_refused and difference.old.status != 412 and any(difference.find_hidden_timeouts())
+
+
+CORRECTED = {
+    "412 for another operation, after an action wrote nothing first and hid a time-out": refuses_after_a_hidden_timeout,
+}
 """For each corrected result, its description and a function that recognises its ``Difference``."""

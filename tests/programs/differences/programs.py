@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 
 WRITES = ["save", "save fields", "save by id", "update rows", "compare and set", "partial_update"]
 OTHER_STEPS = ["related row", "another order", "refresh", "save on commit"]
 WRITES_OF_A_PHASE = ["related row", "save by id", "update rows"]
-SUCCESSES = ["show", "show loaded again", "show nested", "show nested", "show version", "return 204"]
+SUCCESSES = ["show", "show loaded again", "show nested", "show nested", "show version", "return 202", "return 204"]
 FAILURES = ["return 409", "raise 400", "raise 500"]
+WAYS_TO_PAY = ["card", "wallet"]
 
 
 @dataclass(frozen=True)
 class Operation:
     name: str
-    """Either "pay" or "mail"."""
+    """One of ``WAYS_TO_PAY``, or "mail"."""
     first_phase: str | None
     answer: str
     last_phase: str
     key: str
     """Under ``@once``, either each "click" has a key, or the "action" has one for all its clicks."""
     swallows_timeout: bool
+
+    @property
+    def is_payment(self):
+        return self.name in WAYS_TO_PAY
 
 
 @dataclass(frozen=True)
@@ -36,6 +42,13 @@ class Action:
     @property
     def operations(self):
         return [step for step in self.steps if isinstance(step, Operation)]
+
+    @property
+    def hides_timeout_at_start(self):
+        """It writes nothing before an operation under ``@once``, and goes on if that times out."""
+        first = next(step for step in self.steps if step != "refresh")
+        is_once = self.mode is None and isinstance(first, Operation)
+        return is_once and first.answer.startswith("times out") and first.swallows_timeout
 
 
 @dataclass(frozen=True)
@@ -76,13 +89,25 @@ class Result:
     unfinished: list[tuple[str, int]] = field(compare=False)
     """The name of each such operation, with the number of a move that has left it unfinished."""
 
+    @property
+    def charges(self):
+        return [call for call in self.calls if call.split()[0] in WAYS_TO_PAY]
+
+
+DEFAULT_SEEDS = range(300)
+
 
 def generate(seed):
     random = Random(seed)
-    makers = random.choices([_make_edit, _make_payment, _make_mailing], [3, 2, 1], k=random.randint(1, 3))
-    actions = {name: make(random, name) for name, make in zip("abc", makers, strict=False)}
+    payments = [partial(_make_payment, way=way) for way in WAYS_TO_PAY]
+    makers = random.choices([_make_edit, *payments, _make_mailing], [3, 1, 1, 1], k=random.randint(1, 3))
     moves = [Move("get")]
-    for _ in range(random.randint(3, 7)):
+    length = random.randint(4, 8)
+    if random.random() < 0.3:  # Chance alone seldom makes a client try both ways to pay, each with a fresh tag.
+        makers[:2] = payments
+        moves += [Move("a", tag_after=0), Move("get"), Move("b", tag_after=2)]
+    actions = {name: make(random, name) for name, make in zip("abc", makers, strict=False)}
+    while len(moves) < length:
         moves.append(_make_move(random, list(actions), moves))
     model = random.choice(["integer", "integer", "django-concurrency", "django-concurrency", "inherited"])
     return Program(seed, model, random.choice(["header", "body"]), actions, tuple(moves))
@@ -99,11 +124,11 @@ def _make_ending(random):
 def _make_operation(random, name):
     return Operation(
         name,
-        first_phase=random.choice([None, *WRITES_OF_A_PHASE]) if name == "pay" else None,
+        first_phase=random.choice([None, *WRITES_OF_A_PHASE]) if name in WAYS_TO_PAY else None,
         answer=random.choice(["accepts", "declines", "times out", "times out", "times out", "times out and declines"]),
-        last_phase=random.choice(WRITES_OF_A_PHASE) if name == "pay" else "related row",
+        last_phase=random.choice(WRITES_OF_A_PHASE) if name in WAYS_TO_PAY else "related row",
         key=random.choice(["click", "action"]),
-        swallows_timeout=random.random() < (0.15 if name == "pay" else 0.85),
+        swallows_timeout=random.random() < (0.5 if name in WAYS_TO_PAY else 0.85),
     )
 
 
@@ -113,10 +138,10 @@ def _make_edit(random, name):
     return Action(name, mode, transaction, (*_make_steps(random, 1, 4), _make_ending(random)))
 
 
-def _make_payment(random, name):
+def _make_payment(random, name, way):
     chance = random.random()
     mail = [_make_operation(random, "mail")] if chance < 0.25 else []
-    steps = (*_make_steps(random, 0, 1), _make_operation(random, "pay"), *_make_steps(random, 0, 2))
+    steps = (*_make_steps(random, 0, 1), _make_operation(random, way), *_make_steps(random, 0, 2))
     steps = (*mail, *steps) if chance < 0.1 else (*steps, *mail)
     return Action(name, random.choice([None, None, "PHASED"]), None, (*steps, _make_ending(random)))
 

@@ -16,7 +16,7 @@ from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
 
-from .programs import FAILURES, SUCCESSES, Operation
+from .programs import FAILURES, SUCCESSES, WAYS_TO_PAY, Operation
 
 
 class Row(models.Model):
@@ -99,19 +99,19 @@ def declare(name):
     return run
 
 
-OPERATIONS = {name: declare(name) for name in ("pay", "mail")}
+OPERATIONS = {name: declare(name) for name in (*WAYS_TO_PAY, "mail")}
 ONCE = {name: once(key="{label}")(run) for name, run in OPERATIONS.items()}
 
 
 def start_operation(step, plan, model, request):
     """Return whether a payment was declined."""
-    if plan.mode == "PHASED" and step.name == "pay":
-        run, label = OPERATIONS["pay"], request.headers["Idempotency-Key"]
+    if plan.mode == "PHASED" and step.is_payment:
+        run, label = OPERATIONS[step.name], request.headers["Idempotency-Key"]
     else:
         run, label = ONCE[step.name], request.headers["Move"] if step.key == "click" else plan.name
     arguments = {"first_phase": step.first_phase, "answer": step.answer, "last_phase": step.last_phase}
     with suppress(IdempotencyError, TimeoutError) if step.swallows_timeout else nullcontext():
-        return run(label=f"{step.name} {label}", model=model, **arguments).status == 402 and step.name == "pay"
+        return run(label=f"{step.name} {label}", model=model, **arguments).status == 402 and step.is_payment
     return False
 
 

@@ -17,7 +17,7 @@ from .programs import generate
 urlpatterns = []  # The client calls the views itself.
 
 
-def main(url, first, end):
+def main(url, *seeds):
     assert Path(django_idempotency.__file__).parents[1] == Path.cwd(), "The worker has imported another version."
     settings.configure(
         SECRET_KEY="only-for-tests",
@@ -34,7 +34,7 @@ def main(url, first, end):
 
     create_tables()
     with Path("results").open("wb", buffering=0) as results:
-        for seed in range(int(first), int(end)):
+        for seed in map(int, seeds):
             pickle.dump(play(generate(seed)), results)
 
 
