@@ -42,13 +42,22 @@ def _report(options: argparse.Namespace) -> Iterator[str]:
         variants = {name: (name, ROOT) for name in small_project.APPS if name == OURS or name in INSTALLED}
         if options.against:
             variants[options.against] = (OURS, export(options.against, Path(folder)))
-        _, start, request = _measure("unprotected", ROOT)
-        rows = [["unprotected", "", f"{start:,.0f}", f"{request:,.0f}"]]
-        for label, (variant, root) in variants.items():
-            lines, own_start, own_request = _measure(variant, root)
-            added = own_start - start
-            rows.append([label, f"{lines:,}", f"{added:+,.0f} ({added / start:.0%})", f"{own_request - request:+,.0f}"])
+        os.environ["WITH_ADMIN"] = ""
+        rows = _compare(variants)
+        os.environ["WITH_ADMIN"] = "yes"
+        rows += [[f"{label}, with the admin", *figures] for label, *figures in _compare(variants)]
     yield from table(["million instructions", "imported lines", "start", "first request"], rows)
+
+
+def _compare(variants: dict[str, tuple[str, Path]]) -> list[list[str]]:
+    """Return a row for the unprotected project, and one with what each variant adds to it."""
+    _, start, request = _measure("unprotected", ROOT)
+    rows = [["unprotected", "", f"{start:,.0f}", f"{request:,.0f}"]]
+    for label, (variant, root) in variants.items():
+        lines, own_start, own_request = _measure(variant, root)
+        added = own_start - start
+        rows.append([label, f"{lines:,}", f"{added:+,.0f} ({added / start:.0%})", f"{own_request - request:+,.0f}"])
+    return rows
 
 
 def _measure(variant: str, root: Path) -> tuple[int, float, float]:

@@ -37,7 +37,7 @@ def open_at_once(cookie, *paths):
     from django.test import Client
 
     reverse("admin:index")  # As in a worker that has served other requests.
-    _slow_down_packages()
+    _slow_down_operations()
     together = Barrier(len(paths))
 
     def open_page(path):
@@ -51,12 +51,12 @@ def open_at_once(cookie, *paths):
         return dict(zip(paths, threads.map(open_page, paths), strict=True))
 
 
-def _slow_down_packages():
-    """Widen the moment in which a thread holds the import lock of a package that is not in ``sys.modules`` yet."""
+def _slow_down_operations():
+    """Widen the moment in which a thread holds the import lock of that package, which is not in ``sys.modules`` yet."""
 
     def create_module(loader, spec):
-        if spec.name.startswith("django_idempotency.") and spec.submodule_search_locations:
-            time.sleep(0.1)
+        if spec.name == "django_idempotency.operations":
+            time.sleep(1)
 
     SourceFileLoader.create_module = create_module
 
