@@ -30,7 +30,7 @@ part_other_packages() {
     tox run-parallel --parallel=2 --parallel-no-spinner -e stacks,tracers,djstripe,beat
 }
 
-# The latest release's example project, with that release's tests of it, on today's package.
+# The latest release's default tier and the tests of its example, unchanged, on today's package.
 part_released_example() {
     install_project
     IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.released_example -q
@@ -40,6 +40,7 @@ part_released_example() {
 part_differences() {
     install_project
     IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.differences
+    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.differences.second_charge
 }
 
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
