@@ -53,7 +53,7 @@ part_thorough() {
     install_promtool
     install_packages gettext
     start_brokers
-    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 --tier=thorough --cov
+    IDEMPOTENCY_POSTGRES=18 tox run -e py314-django61-thorough -- -q -n3 "$(durations)" --tier=thorough --cov
 }
 
 # Claims and seals with plain statements, on Django 6.0. The other parts on PostgreSQL use the SQL functions.
@@ -61,13 +61,13 @@ part_thorough() {
 part_plain() {
     install_project
     install_python 3.14
-    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "${DATABASE_TESTS[@]}" \
+    IDEMPOTENCY_POSTGRES=15 IDEMPOTENCY_TEST_PATH=plain tox run -e py314-django60 -- -n3 "$(durations)" "${DATABASE_TESTS[@]}" \
         --ignore=tests/releases/upgrade
 }
 
 part_sqlite() {
     install_project
-    DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" .venv/bin/python -m pytest "${DATABASE_TESTS[@]}"
+    DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" .venv/bin/python -m pytest "$(durations)" "${DATABASE_TESTS[@]}"
 }
 
 part_mariadb() {
@@ -76,7 +76,7 @@ part_mariadb() {
     install_clusters
     install_galera
     start_mariadb
-    .venv/bin/python -m pytest -n3 "${DATABASE_TESTS[@]}"
+    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}"
     .venv/bin/python -m pytest -q -n0 --tier=thorough tests/acceptance/clusters/test_galera.py
 }
 
@@ -84,12 +84,12 @@ part_mysql() {
     install_project
     install_mysql_driver
     start_mysql 8.4
-    .venv/bin/python -m pytest -n3 "${DATABASE_TESTS[@]}"
+    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}"
 }
 
 # The oldest supported Python and packages, with Django 5.2.
 part_oldest() {
     install_project
     install_python 3.10
-    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 --tier=wide
+    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 "$(durations)" --tier=wide
 }

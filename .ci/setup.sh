@@ -13,6 +13,9 @@ set_environment() {
 
 have() { command -v "$1" >/dev/null; }
 
+# The option with which pytest leaves the duration of each test beside the log of the part.
+durations() { echo "--junitxml=$reports/$part.xml"; }
+
 # --- Python ---
 
 install_project() {
