@@ -12,5 +12,5 @@ def import_attribute(package: str, name: str, modules: Collection[str]) -> Modul
         raise AttributeError(missing)
     try:
         return import_module(f"{package}.{name}")
-    except ImportError as error:  # hasattr() must still answer if the module needs an extra that is not installed.
+    except Exception as error:  # hasattr() must still answer if the module needs an extra, an app or django.setup().
         raise AttributeError(f"{missing}: {error}") from error

@@ -24,17 +24,12 @@ _OF_HTTPX = ("UnsupportedProtocol", "LocalProtocolError")  # A URL or a header i
 def find_cause(error: BaseException, key_alias: str, *, otherwise: Cause) -> Cause:
     """Return the cause of an error in a call or a resolver. It is ``otherwise`` if the other system may be at fault."""
     if isinstance(error, OperationalError | InterfaceError):
-        return otherwise if _has_other_database_failed(key_alias) else Cause.DATABASE
+        # Any database but that of the key is another system. Django's errors do not name their connection.
+        return Cause.DATABASE if db.had_errors(connections[key_alias]) else otherwise
     # A NotExecuted, and the error of a client library, may only pass another error on.
     if _is_mistake(error) or (error.__cause__ is not None and _is_mistake(error.__cause__)):
         return Cause.CODE_ERROR
     return otherwise
-
-
-def _has_other_database_failed(key_alias: str) -> bool:
-    """A database other than that of the key is another system. Django's errors do not name their connection."""
-    others = [each for each in connections.all(initialized_only=True) if each.alias != key_alias]
-    return any(map(db.had_errors, others))
 
 
 def _is_mistake(error: BaseException) -> bool:

@@ -54,3 +54,9 @@ except ImportError as error:
     ran = python(SET_UP + script)
     assert (ran.stderr, ran.stdout.split()[:2]) == ("", ["False", "False"])
     assert "django_idempotency" not in ran.stdout.split()[2], "The error must name what is missing."
+
+
+def test_a_module_that_needs_an_app_or_the_setup_of_django_is_no_attribute_without_it():
+    before_setup = 'import django_idempotency\nprint(hasattr(django_idempotency, "functions"))'
+    ran = python(before_setup + SET_UP + 'print(hasattr(django_idempotency, "admin"))')
+    assert (ran.stderr, ran.stdout.split()) == ("", ["False", "False"])

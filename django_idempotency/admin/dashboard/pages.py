@@ -86,7 +86,7 @@ def show_store(pages: KeyPages, request: HttpRequest, alias: str) -> HttpRespons
 
 
 def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFlight]) -> dict[str, Any]:
-    """Return what needs somebody, and what resolves itpages."""
+    """Return what needs somebody, and what resolves itself."""
     resolving = []
     for state in ("held", "stale"):
         number = sum(getattr(each, state) for each in claims)

@@ -1,6 +1,7 @@
 """A call or a resolver uses another database than that of the key, and that database is down."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from django.db import connections
@@ -38,4 +39,10 @@ def test_a_call_to_another_database_that_is_down_counts_as_waiting_for_a_system(
 def test_a_resolver_that_asks_another_database_that_is_down_counts_as_waiting_for_a_system(workshop, ask_ledger):
     fail_to_pay(workshop, TimeoutError(), resolver=ask_ledger)
     assert re.search("OperationalError .* in the resolver", workshop.swept().reason)
+    assert_counted_by_the_alert(workshop)
+
+
+def test_a_call_that_asks_another_database_in_a_thread_counts_as_waiting_for_a_system(workshop, ask_ledger):
+    with ThreadPoolExecutor(1) as pool:
+        fail_to_pay(workshop, lambda: pool.submit(lambda: connections["ledger"].cursor()).result())
     assert_counted_by_the_alert(workshop)
