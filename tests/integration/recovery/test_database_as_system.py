@@ -43,6 +43,9 @@ def test_a_resolver_that_asks_another_database_that_is_down_counts_as_waiting_fo
 
 
 def test_a_call_that_asks_another_database_in_a_thread_counts_as_waiting_for_a_system(workshop, ask_ledger):
+    def ask():
+        return connections["ledger"].cursor()
+
     with ThreadPoolExecutor(1) as pool:
-        fail_to_pay(workshop, lambda: pool.submit(lambda: connections["ledger"].cursor()).result())
+        fail_to_pay(workshop, lambda: pool.submit(ask).result())
     assert_counted_by_the_alert(workshop)
