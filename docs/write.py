@@ -88,6 +88,7 @@ def _as_html(path: Path) -> str:
     # Other pages are not shipped. A reader who needs a payment guide is told its name.
     text = re.sub(r"\[([^]]+)\]\((processors|stripe)\.md[^)]*\)", r"\1 (in the manual's page *\2*)", text)
     text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)
+    text = text.replace("> [!WARNING]", "> **Warning:**").replace("> [!NOTE]", "> **Note:**")
     body = MarkdownIt().enable("table").render(text)
     body = re.sub(r"<(h[23])>([\w -]+)<", _add_anchor, body)
     title = text.partition("\n")[0].removeprefix("# ")

@@ -12,6 +12,7 @@ from sphinx.application import Sphinx
 _DIAGRAM = re.compile(r"^!\[(?P<alt>[^\]]+)\]\((?:\.\./)?_diagrams/(?P<name>\w+\.svg)\)$", re.MULTILINE)
 _LISTED = re.compile(r"^- .*?\]\((?P<page>[\w/-]+)\.md\)", re.MULTILINE)
 _IN_TABLE = re.compile(r"\]\((?P<page>[\w-]+)\.md\)(?=.*\|$)", re.MULTILINE)
+_BOX = re.compile(r"^> \[!(?P<kind>WARNING|NOTE)\]\n(?P<lines>(?:>.*\n)+)", re.MULTILINE)
 _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
 FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
@@ -32,6 +33,7 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
         text += _toctree("Guides", [page for page in _IN_TABLE.findall(text) if f"how-to/{page}" not in on_front_page])
     elif docname.endswith("index"):
         text += "".join(_navigation(section) for section in text.split("\n## "))
+    text = _BOX.sub(_as_admonition, text)
     source[0] = _DIAGRAM.sub(lambda match: _inline(root, match), text)
 
 
@@ -44,6 +46,12 @@ def _navigation(section: str) -> str:
 def _toctree(heading: str, pages: list[str]) -> str:
     listed = "\n".join(pages)
     return f"\n```{{toctree}}\n:hidden:\n:caption: {heading}\n\n{listed}\n```\n" if listed else ""
+
+
+def _as_admonition(match: re.Match[str]) -> str:
+    """The pages write a box as GitHub shows it, which Sphinx would take for a quotation."""
+    text = re.sub(r"^> ?", "", match["lines"], flags=re.MULTILINE)
+    return f":::{{{match['kind'].lower()}}}\n{text}:::\n"
 
 
 def _inline(root: Path, match: re.Match[str]) -> str:
