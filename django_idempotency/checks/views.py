@@ -158,7 +158,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
             protection.view,
         )
     released = policy.outcomes.released_successes
-    if released:
+    if released and policy.mode is not IdempotencyMode.PHASED:  # There, a release rolls nothing back.
         yield build_message(
             "W029",
             f"A {' or '.join(map(str, released))} releases its key: the client gets a success, and the writes of "

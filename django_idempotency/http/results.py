@@ -1,6 +1,6 @@
-"""Let the renderer of a view render the result of its operation, which is recorded as plain JSON.
+"""Send the result of an operation, which is recorded as plain JSON, in place of the response of its view.
 
-This happens when the result is sent, so that it does not matter who has finished the operation.
+The view's renderer runs when the result is sent, so that it does not matter who has finished the operation.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from collections.abc import Callable
 from typing import Any
 
 from django.http import HttpResponse
+from django.http.response import HttpResponseBase
 
 from ..conf import current
-from ..notices import log_once
+from ..notices import log_once, warn_once
 
 logger = logging.getLogger("django_idempotency")
 
@@ -33,6 +34,18 @@ def render_result(sealed: HttpResponse, render: Render | None, endpoint: str) ->
     sealed.content = rendered.content
     sealed["Content-Type"] = rendered["Content-Type"]
     return sealed
+
+
+def warn_if_redirect_is_lost(response: HttpResponseBase, sealed: HttpResponse, endpoint: str) -> None:
+    is_redirect = 300 <= response.status_code < 400 and response.has_header("Location")
+    if is_redirect and (response.status_code, response["Location"]) != (sealed.status_code, sealed.get("Location")):
+        warn_once(
+            endpoint,
+            "%s returned a redirect that its operation has not recorded, so the client got the response of op.finish "
+            'instead. Record the redirect by op.finish(..., status=302, headers=[("Location", url)]), and let the view '
+            'return the same redirect or an empty HttpResponse(). See the guide "Forms that are clicked twice".',
+            endpoint,
+        )
 
 
 def warn_if_not_rendered(sealed: HttpResponse, render: Render | None, endpoint: str) -> None:

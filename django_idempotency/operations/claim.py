@@ -59,6 +59,7 @@ from .hold_reasons import (
     build_reason,
     name_step,
 )
+from .late_writes import LateWrites
 from .open_calls import wait_before_retry, wait_for_sweeper
 from .other_databases import OtherDatabases
 
@@ -117,6 +118,7 @@ class PhasedClaim(Claim):
         self._thread = threading.get_ident()
         """Only this thread may run steps. Two threads would both own the key, and could run the same step twice."""
         self._other_databases = OtherDatabases(self.store.alias)
+        self.late_writes = LateWrites()
 
     def try_claim(self) -> ClaimAnswer:
         commit_before_claim(self)
@@ -423,7 +425,16 @@ class PhasedClaim(Claim):
 
     # The end of an attempt.
 
+    def watch_rest_of_view(self) -> None:
+        """Call this when the operation has returned. Its ``on_commit`` hooks have run by then."""
+        self.late_writes.start()
+        self.after_end.append(lambda: self.late_writes.warn_if_written(self.row.scope))
+
+    def before_rendering(self) -> None:
+        self.late_writes.stop()
+
     def abandon(self, error: BaseException | None = None) -> None:
+        self.late_writes.stop()
         super().abandon(error)
         if self.sealed is not None and fails_whole_request(error):
             # The operation has committed. An error from a function called after it would tell the client that nothing
@@ -448,8 +459,12 @@ class PhasedClaim(Claim):
         if self.sealed is None and is_success and decision is Decision.SEAL:
             raise ImproperlyConfigured(
                 "A view in PHASED mode answered without finishing an operation, so nothing was recorded for a retry. "
-                "Call an operation in the view, or choose another mode. To show a form with its errors, return a "
-                "TemplateResponse."
+                "If this path of the view writes, its writes have stayed, and a retry repeats them: move them into "
+                "the op.finish of an operation without calls. Only if it writes nothing, as for a preview or a "
+                "redirect, release its status in the policy: "
+                f"outcomes=OutcomeRules(by_status={{{result.status}: Decision.RELEASE}}). No path that writes outside "
+                "an operation may return that status, so prefer 303 for such a redirect. To show a form with its "
+                "errors, return a TemplateResponse. If the view never calls an operation, choose another mode."
             )
         return self.sealed
 

@@ -21,7 +21,7 @@ from ..core.policy import (
     text as check_text,
 )
 from ..core.states import IdempotencyMode
-from .answers import Answer
+from .answers import Answer, is_of_function
 from .claim import PhasedClaim
 from .definitions import CallOptions, Definition, Resolver, register
 from .hold_reasons import MisusedOperation
@@ -66,7 +66,10 @@ class Operation(Generic[Parameters]):
         ours = current().resolve(self.definition.policy)
         self._check_policy(ours, claim)
         claim.policy = agree(claim.policy, ours)
-        return run(claim, self.definition, parameters)
+        answer = run(claim, self.definition, parameters)
+        if not is_of_function(claim.row.scope):
+            claim.watch_rest_of_view()
+        return answer
 
     def run(self, *, scope: str, key: str, parameters: dict[str, Any]) -> Answer:
         """Deprecated. Use ``@once``."""

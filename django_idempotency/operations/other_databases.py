@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any
 
 from django.apps import apps
-from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, router
 from django.db.models import Model
 
 from ..claims.claim import find_current_claim
-from ..core.contexts import contextmanager
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-
-_WRITTEN_TABLE = re.compile(r"\s*(?:/\*.*?\*/\s*)?(?:INSERT INTO|UPDATE|DELETE FROM) [`\"]?(\w+)", re.DOTALL)
+from ..transactions.writes import find_written_table, watch_connections
 
 _WARNING = (
     "%s: a phase wrote to a database other than its key's. That write commits separately, so a retry can repeat it. "
@@ -38,21 +34,14 @@ class OtherDatabases(db.TransparentWrapper):
 
     def __call__(self, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
         result = execute(sql, *others)
-        if written := _WRITTEN_TABLE.match(str(sql)):
+        if table := find_written_table(sql):
             claim = find_current_claim()  # A function under @once may have its own key there.
             if claim is None or claim.store.alias == self._alias:
-                self._tables.add(written[1])
+                self._tables.add(table)
         return result
 
-    @contextmanager
-    def watch(self) -> Iterator[None]:
-        with ExitStack() as stack:
-            for alias in set(connections) - {self._alias}:
-                with suppress(ImproperlyConfigured):  # This process may lack the driver of a database it never uses.
-                    wrappers = db.wrappers_of(connections[alias])
-                    wrappers.insert(0, self)  # An execute_wrapper() block removes the last one when it exits.
-                    stack.callback(wrappers.remove, self)
-            yield
+    def watch(self) -> AbstractContextManager[None]:
+        return watch_connections(self, set(connections) - {self._alias})
 
     def warn_if_written(self, scope: str) -> None:
         """Call this after the COMMIT, because a log handler could break the transaction."""

@@ -133,6 +133,8 @@ class RunningAction:
         return self._row
 
     def _raise_version(self, *, has_succeeded: bool, is_pending: bool = False) -> None:
+        if isinstance(self._claim, PhasedClaim):
+            self._claim.late_writes.stop()  # A sweeper raises the version too.
         if self._row is None:
             return
         connection = connections[self._row.reservation.alias]

@@ -23,6 +23,8 @@ from ..conf import current
 from ..core.contexts import contextmanager
 from ..core.policy import UNSAFE_METHODS
 from ..http.responses import REPLAYED
+from ..notices import noticed
+from ..operations.late_writes import LATE_WRITE
 from ..signals import counted
 from ..storage.ages import claims_in_flight
 from .logs import hiding_provoked_failures
@@ -124,7 +126,7 @@ class RetrySafety:
         trial = _Trial(request, client_of(user), effects, outside, kill)
         if other_headers:
             other_headers = {**key, **other_headers}
-        with hiding_provoked_failures():
+        with hiding_provoked_failures(), _collect_late_writes() as late_writes:
             if sent is not None:
                 trial.try_from_scratch(sent)
             trial.try_attempts(at_once)
@@ -134,6 +136,7 @@ class RetrySafety:
             trial.try_voids()
 
         not_tried = trial.report.not_tried
+        not_tried.extend(f"a sweeper that finishes the operation: {warning}" for warning in sorted(late_writes))
         if headers and other_headers is None:
             not_tried.append("another caller, if the headers name the caller: pass other_headers")
         if outside is None:
@@ -478,6 +481,22 @@ def _collect_lookups() -> Iterator[list[UUID]]:
         yield looked_up
     finally:
         counted.disconnect(note)
+
+
+@contextmanager
+def _collect_late_writes() -> Iterator[set[str]]:
+    """Yield a set that gets each warning about a write after an operation, even if it was logged before."""
+    late_writes: set[str] = set()
+
+    def note(message: str, **_: Any) -> None:
+        if LATE_WRITE in message:
+            late_writes.add(message)
+
+    noticed.connect(note)
+    try:
+        yield late_writes
+    finally:
+        noticed.disconnect(note)
 
 
 def _let_leases_expire() -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.view_warnings import find_view_warnings
 from tests.support.walkthrough import REPOSITORY, Walkthrough, assert_printed
 
 TUTORIAL = REPOSITORY / "docs/tutorial/index.md"
@@ -34,14 +35,15 @@ class PaymentTests(TestCase):
 
     def check(self, charge, **how):
         with mock.patch.object(processor, "charge", charge):
-            RetrySafety().check(
+            return RetrySafety().check(
                 f"/api/orders/{self.order.pk}/pay/", {"card": "tok_good"}, user=self.order.owner,
                 effects=Order.objects.filter(status="paid").count, at_once=1, **how,
             )
 
     def test_the_payment_passes(self):
         spy = mock.Mock(wraps=send)
-        self.check(spy, sent=lambda: spy.call_args_list)
+        report = self.check(spy, sent=lambda: spy.call_args_list)
+        self.assertNotIn("a sweeper that finishes the operation", str(report))
 
     def test_an_old_attempt_does_not_reopen_the_order(self):
         operations.begin(self.order.pk, "new")
@@ -93,6 +95,7 @@ def test_the_tutorial_of_card_payments_works_as_it_says(tmp_path: Path, installe
     try:
         reader.follow(CARD_PAYMENTS.read_text(encoding="utf-8"))
         reader.follow(CHECK_WITH_THE_KIT)
+        assert find_view_warnings((tmp_path / "server.log").read_text(errors="replace").splitlines()) == []
     finally:
         reader.close()
 

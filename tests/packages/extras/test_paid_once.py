@@ -12,12 +12,13 @@ from django.db import connection
 from django_idempotency.claims import claiming
 from tests.support.bank import Bank
 from tests.support.commits import delete_everything
+from tests.support.view_warnings import no_view_warnings
 
 from .bookshop_fixtures import shop
 from .paying import MODULES
 from .paying.project import Project
 
-__all__ = ["shop"]
+__all__ = ["no_view_warnings", "shop"]
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
 
@@ -45,6 +46,7 @@ def play(shop, seed):
     return visit
 
 
+@pytest.mark.usefixtures("no_view_warnings")
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_money_moves_once_whatever_a_visitor_presses(project, recipe):
     shop = recipe(project)

@@ -1,0 +1,61 @@
+"""Warn of a view that writes after its operation has returned."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any
+
+from django.apps import apps
+from django.db import connections
+from django.db.models import Model
+
+from ..core.scope import endpoint_of
+from ..internals.django import db
+from ..notices import warn_once
+from ..transactions.writes import find_written_table, watch_connections
+
+LATE_WRITE = "after its operation had returned"
+"""The test kit finds the warning by these words."""
+
+_WARNING = (
+    f"%s wrote to the table %s {LATE_WRITE}. A sweeper runs only the operation, so it would skip that write, and the "
+    "retry would get the recorded response. That may be harmless, as for an audit row. If the write must not be lost, "
+    'move it into the function of op.finish. If a framework makes it, see the guide "Make an existing checkout safe".'
+)
+
+
+class LateWrites(db.TransparentWrapper):
+    """An execute wrapper on each connection, from the end of an operation to the end of its view."""
+
+    def __init__(self) -> None:
+        self._tables: set[str] = set()
+        self._watching = ExitStack()
+
+    def __call__(self, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
+        result = execute(sql, *others)
+        if table := find_written_table(sql):
+            self._tables.add(table)
+        return result
+
+    def start(self) -> None:
+        self._watching.enter_context(watch_connections(self, connections))
+
+    def stop(self) -> None:
+        self._watching.close()
+
+    def warn_if_written(self, scope: str) -> None:
+        if not self._tables:
+            return
+        endpoint = endpoint_of(scope)
+        # Only the tables of models, which leaves out Django's database cache.
+        for model in apps.get_models(include_auto_created=True):
+            table = model._meta.db_table  # noqa: SLF001 - documented
+            if table in self._tables and not _is_bookkeeping(model):
+                warn_once(endpoint, _WARNING, endpoint, table)
+
+
+def _is_bookkeeping(model: type[Model]) -> bool:
+    meta = model._meta  # noqa: SLF001 - documented
+    # Not by the base class of sessions, from which the models of some engines do not inherit.
+    return meta.app_label == "django_idempotency" or meta.pk.name == "session_key"
