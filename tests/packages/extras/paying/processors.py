@@ -8,6 +8,7 @@ from uuid import uuid4
 
 from django import forms
 from django.contrib.admin import AdminSite
+from django.db import connection
 from django.db.models import F
 from django.http import HttpResponse
 
@@ -23,9 +24,10 @@ from example_project.payments.models import CardPayment, Order, Subscription
 from . import banks
 from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
-from .visit import MovedTwice
+from .visit import CannotTryAgain, MovedTwice
 
 GUIDE = "docs/how-to/processors.md"
+CHECKOUT = "docs/how-to/existing-checkout.md"
 FORMS = "docs/how-to/forms.md"
 TUTORIAL = "docs/tutorial/card-payments.md"
 ROUTE = "orders/<pk>/pay/"
@@ -91,6 +93,27 @@ def any_processor_without_orders(project):
     project.paste("operations", project.find_block(GUIDE, "# shop/operations.py"))
     project.serve(project.paste("views", project.find_block(GUIDE, "# shop/views.py")).payments, ROUTE)
     return Shop(Processor(project.processor), model=Order, has_orders=False)
+
+
+def method_of_a_model(project, *, key="{order}:{token}"):
+    paste_guide(project)
+    del registry["shop.pay_order"]
+    head = project.find_block(CHECKOUT, "# shop/operations.py").partition(" ...")[0].replace("{order}:{token}", key)
+    before, _, declaration = project.find_block(GUIDE, "# shop/operations.py").partition("@operation")
+    assert head.endswith(declaration.partition("token):")[0] + "token):")
+    project.monkeypatch.setattr(functions, "_functions", {})
+    project.paste("operations", before + head + declaration.partition("token):")[2])
+    printed = project.paste(
+        "method", project.find_block(CHECKOUT, "# shop/models.py"), models=SimpleNamespace(Model=object)
+    )
+    project.monkeypatch.setattr(Order, "pay", printed.Order.pay, raising=False)
+    project.monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
+    project.serve(project.paste("views", project.find_block(CHECKOUT, "# shop/views.py")).pay_order, ROUTE)
+    return GuideShop(Processor(project.processor), is_form=True, app=project.app)
+
+
+def method_with_the_order_as_its_key(project):
+    return method_of_a_model(project, key="{order}")
 
 
 def make_sdk(project):
@@ -327,6 +350,7 @@ def example_billing(project):
 RECIPES = [
     any_processor,
     any_processor_with_void,
+    method_of_a_model,
     form,
     refund_in_the_admin,
     tutorial,
@@ -338,10 +362,12 @@ RECIPES = [
 FAILING = [
     (any_processor_without_orders, "0.6.0", MovedTwice),
     (form_without_orders, "0.6.0", MovedTwice),
+    (method_with_the_order_as_its_key, None, CannotTryAgain),
     (example_billing, "0.7.0", MovedTwice),
 ]
 PLAYED = {
     (GUIDE, "shop.pay_order"),
+    (CHECKOUT, "shop.pay_order"),
     (FORMS, "shop.pay_by_form"),
     (FORMS, "shop.refund_order"),
     (TUTORIAL, "payments.pay_order"),

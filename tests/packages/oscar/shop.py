@@ -1,0 +1,189 @@
+"""An Oscar shop with the guide's code. Each request, task and sweep runs in a fork, which a test can kill."""
+
+import gc
+import os
+import signal
+import sys
+from datetime import timedelta
+from decimal import Decimal
+from functools import partial
+from io import StringIO
+from multiprocessing import get_context
+from pkgutil import resolve_name
+from types import ModuleType
+from unittest.mock import patch
+from uuid import uuid4
+
+import stripe
+from celery import current_app
+from celery.app.trace import build_tracer
+from django.apps import apps
+from django.contrib.auth.models import User
+from django.core.management import call_command
+from django.http import HttpResponse
+from django.test import Client
+from django.urls import include, path
+from django.utils import timezone
+from oscar.apps.basket.models import Basket
+from oscar.apps.catalogue.models import Product, ProductClass
+from oscar.apps.checkout.views import PaymentDetailsView
+from oscar.apps.order.models import Order
+from oscar.apps.partner.models import Partner
+
+from django_idempotency.models import IdempotencyKey, StagedTask
+from django_idempotency.testing.sending import send_in_workers
+from tests.support.recipes import find_recipe
+
+GUIDE = "existing-checkout.md"
+PREVIEW = "/checkout/preview/"
+PRICES = {"EUR": (Decimal("19.99"), 1999), "JPY": (Decimal(2000), 2000), "CHF": (Decimal(20), 2000)}
+"""In the shop, and as Stripe must get them."""
+
+
+class WrongCharges(AssertionError):
+    """A charge has no order, or another amount than its order, or a basket has two."""
+
+
+def paste(name, words, stand_in):
+    module = sys.modules[f"checkout.{name}"] = ModuleType(f"checkout.{name}")
+    module.__package__ = "checkout"
+    sys.modules.setdefault("checkout", ModuleType("checkout"))
+    with patch("stripe.StripeClient", partial(stripe.StripeClient, base_addresses={"api": stand_in.url})):
+        exec(find_recipe(GUIDE, words), vars(module))
+    return module
+
+
+def make_urls(view):
+    urls = ModuleType("urls")
+    urls.urlpatterns = [
+        path("checkout/preview/", view.as_view(preview=True)),
+        path("i18n/", include("django.conf.urls.i18n")),
+        path("", include(apps.get_app_config("oscar").urls[0])),
+    ]
+    return urls
+
+
+def run_in_fork(act, kill=""):
+    """Return the response, or None after a kill.
+
+    :param kill: a failpoint, or "before" or "after" and the path of a function.
+    """
+    moment, _, target = kill.partition(" ")
+
+    def run():
+        gc.disable()  # A collection would copy the whole memory of the parent.
+        if target:
+            kill_at(moment, target)
+        return act() or HttpResponse()
+
+    [response] = send_in_workers(run, 1, f"{kill}:kill" if kill and not target else "")
+    assert (response is None) == bool(kill), f"The process has not reached {kill}."
+    return response
+
+
+def kill_at(moment, target):
+    function = resolve_name(target)
+
+    def die(*args, **kwargs):
+        if moment == "after":
+            function(*args, **kwargs)
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    patch(target, die).start()
+
+
+def work():
+    """Run tasks as a worker does, without their countdowns, until the queue is empty. A kill loses the message."""
+    with current_app.connection_for_read() as broker:
+        queue = broker.SimpleQueue(current_app.amqp.queues["celery"], no_ack=True)
+        while queue.qsize():
+            message = queue.get_nowait()
+            args, kwargs, _ = message.decode()
+            name = message.headers["task"]
+            trace = build_tracer(name, current_app.tasks[name], app=current_app)
+            trace(message.headers["id"], args, kwargs, message.headers | {"delivery_info": message.delivery_info})
+
+
+def sweep_and_work():
+    call_command("idempotency", "sweep", stdout=StringIO())
+    work()
+
+
+class Visit:
+    """A customer with one product in the basket, on the preview page."""
+
+    def __init__(self, stand_in, currency):
+        self.stripe, self.currency = stand_in, currency
+        self.price, self.amount = PRICES[currency]
+        self.user = User.objects.create(username=uuid4().hex, email="customer@example.com")
+        self.browser = Client()
+        self.browser.force_login(self.user)
+        self.browser.post(f"/basket/add/{self.make_product().pk}/", {"quantity": 1})
+        self.browser.get("/checkout/shipping-method/")
+        self.basket = Basket.open.get(owner=self.user)
+        self.orders = Order.objects.filter(user=self.user)
+
+    def make_product(self):
+        kind, _ = ProductClass.objects.get_or_create(name="Book", requires_shipping=False)
+        partner, _ = Partner.objects.get_or_create(name="Publisher")
+        product = Product.objects.create(product_class=kind, title="A book")
+        product.stockrecords.create(
+            partner=partner, partner_sku=uuid4().hex, price=self.price, price_currency=self.currency, num_in_stock=9
+        )
+        return product
+
+    def post(self, token):
+        return self.browser.post(PREVIEW, {"action": "place_order", "token": token})
+
+    def press(self, token="card", kill=""):
+        return run_in_fork(partial(self.post, token), kill)
+
+    def press_at_once(self, *tokens):
+        """Each request has read the open basket before any of them submits it."""
+        barrier = get_context("fork").Barrier(len(tokens))
+        build_submission = PaymentDetailsView.build_submission
+
+        def wait_for_the_others(view, **kwargs):
+            patched.stop()  # Oscar calls it again for a page with an error.
+            submission = build_submission(view, **kwargs)
+            barrier.wait()
+            return submission
+
+        def post():
+            patched.start()
+            return self.post(tokens[barrier.wait()])
+
+        patched = patch.object(PaymentDetailsView, "build_submission", wait_for_the_others)
+        return send_in_workers(post, len(tokens), "")
+
+    def run_tasks(self, kill=""):
+        run_in_fork(work, kill)
+
+    def settle(self):
+        """Let leases and pauses run out, and run the sweeper and a worker."""
+        past = timezone.now() - timedelta(seconds=1)
+        IdempotencyKey.objects.exclude(state="sealed").update(lease_expires_at=past)
+        StagedTask.objects.filter(expected_at=None).update(due_at=past)
+        StagedTask.objects.exclude(resend_at=None).update(resend_at=past)
+        run_in_fork(sweep_and_work)
+
+    def list_intents(self, status):
+        return self.stripe.all("payment_intent", status=status)
+
+    def check_charges(self):
+        """Every charge that stands has its order, which has booked it, and the basket has at most one."""
+        charges = [(each["id"], each["amount"], each["currency"]) for each in self.list_intents("succeeded")]
+        debited = self.orders.filter(basket=self.basket, sources__amount_debited=self.price)
+        booked = [
+            (each, self.amount, self.currency.lower()) for each in debited.values_list("sources__reference", flat=True)
+        ]
+        if charges != booked or len(charges) > 1:
+            raise WrongCharges(f"Stripe has {charges}, and the shop has {booked}.")
+
+    def check_paid_once(self):
+        self.settle()
+        self.check_charges()
+        source = self.orders.get().sources.get()
+        assert source.amount_debited == self.price
+        assert source.transactions.count() <= 1
+        assert not StagedTask.objects.exists()

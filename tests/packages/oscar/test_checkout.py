@@ -1,0 +1,297 @@
+"""docs/how-to/existing-checkout.md in a real Oscar shop: each charge has its order, and no basket has two."""
+
+from collections import Counter
+from datetime import timedelta
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+from celery import Celery
+from django.apps import apps
+from django.db import connection
+from django.test import override_settings
+from django.test.utils import setup_databases, teardown_databases
+
+from django_idempotency.models import StagedTask
+from tests.packages.extras.stripe_stand_in import error
+from tests.support.recipes import find_recipe
+
+from .shop import GUIDE, Visit, WrongCharges, make_urls, paste, run_in_fork, sweep_and_work
+from .stand_in import StandInWithHolds
+
+VIEW = "oscar.apps.checkout.views.PaymentDetailsView"
+AUTHORIZE = "stripe.PaymentIntentService.create"
+PLACE_ORDER = f"{VIEW}.place_order"
+SEND_MAIL = f"{VIEW}.send_order_placed_email"
+STEPS_OF_THE_REQUEST = [
+    f"{VIEW}.freeze_basket",
+    AUTHORIZE,
+    "checkout.views.stage",
+    PLACE_ORDER,
+    "oscar.apps.basket.models.Basket.submit",
+    SEND_MAIL,
+]
+STEPS_OF_THE_TASK = [
+    "stripe.PaymentIntentService.retrieve",
+    "stripe.PaymentIntentService.capture",
+    "oscar.apps.payment.models.Source.debit",
+]
+AFTER_THE_COMMIT = ["before_hooks", "after_sent", "after checkout.views.PaymentDetailsView.submit"]
+OUTAGE = error(503, type="api_error")
+
+
+def around(steps):
+    return [f"{moment} {step}" for step in steps for moment in ("before", "after")]
+
+
+@pytest.fixture(scope="module")
+def database(django_test_environment, django_db_blocker):
+    """One for all tests, each with its own customer. To migrate or empty Oscar's tables takes much longer."""
+    labels = [app.label for app in apps.get_app_configs() if app.name != "django_idempotency"]
+    with django_db_blocker.unblock():
+        with override_settings(MIGRATION_MODULES=dict.fromkeys(labels)):
+            databases = setup_databases(verbosity=0, interactive=False, serialized_aliases=[])
+        yield
+        teardown_databases(databases, verbosity=0)
+
+
+@pytest.fixture(scope="module")
+def shop(database, tmp_path_factory):
+    queue = tmp_path_factory.mktemp("queue")  # The broker is a folder, which all forks share.
+    folders = {"data_folder_in": queue, "data_folder_out": queue, "control_folder": tmp_path_factory.mktemp("control")}
+    Celery(broker="filesystem://", broker_transport_options=folders, fixups=[]).set_default()
+    with StandInWithHolds() as stripe, override_settings(MEDIA_ROOT=tmp_path_factory.mktemp("media")):
+        shop = SimpleNamespace(
+            queue=queue,
+            stripe=stripe,
+            tasks=paste("tasks", "# checkout/tasks.py", stripe),
+            reports=paste("reports", "# checkout/reports.py", stripe),
+            plain=make_urls(paste("plain", "before the change", stripe).PaymentDetailsView),
+            safe=make_urls(paste("views", "after the change", stripe).PaymentDetailsView),
+        )
+        with override_settings(ROOT_URLCONF=shop.safe):
+            warm_up(Visit(stripe, "EUR"))
+            yield shop
+
+
+def warm_up(visit):
+    """Load the modules and templates here, or each fork would load them again."""
+    visit.post("declined")
+    visit.post("card")
+    sweep_and_work()
+    visit.check_charges()
+
+
+@pytest.fixture
+def enter(shop, settings, monkeypatch):
+    """Return a function that begins a visit."""
+    monkeypatch.setattr("stripe._http_client.HTTPClient._sleep_time_seconds", lambda *args, **kwargs: 0)
+    shop.stripe.reset()
+    StagedTask.objects.all().delete()
+    for message in shop.queue.iterdir():
+        message.unlink()
+
+    def begin(currency="EUR", *, is_atomic=False, urls=shop.safe):
+        if urls is not shop.safe:
+            settings.ROOT_URLCONF = urls
+        monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", is_atomic)
+        return Visit(shop.stripe, currency)
+
+    return begin
+
+
+@pytest.fixture(params=["euros", "yen with ATOMIC_REQUESTS"])
+def visit(request, enter):
+    return enter() if request.param == "euros" else enter("JPY", is_atomic=True)
+
+
+def list_unpaid(shop, visit, age=timedelta(0)):
+    return list(shop.reports.find_unpaid_orders(age).filter(user=visit.user))
+
+
+# What happens to a customer, who ends with one paid order
+
+
+def pay(visit):
+    assert visit.press().headers["Location"] == "/checkout/thank-you/"
+
+
+def click_twice(visit):
+    visit.press_at_once("card", "card")
+
+
+def pay_in_two_tabs_with_one_decline(visit):
+    visit.press_at_once("declined", "card")
+
+
+def pay_again_in_an_old_tab(visit):
+    pay(visit)
+    assert visit.press().headers["Location"] == "/basket/"
+
+
+def lose_an_answer_that_the_sdk_asks_for_again(visit):
+    visit.stripe.faults["payment_intent"] = ["lost answer"]
+    pay(visit)
+
+
+def lose_every_answer(visit):
+    visit.stripe.faults["payment_intent"] = ["lost answer"] * 3
+    assert b"A problem occurred" in visit.press().content
+    pay(visit)
+
+
+def get_declined(visit):
+    assert b"Declined." in visit.press("declined").content
+    pay(visit)
+
+
+def fail_to_place_the_order(visit):
+    with patch(PLACE_ORDER, side_effect=RuntimeError):
+        assert b"A problem occurred" in visit.press().content
+    pay(visit)
+
+
+def kill_the_request(visit, kill):
+    visit.press(kill=kill)
+    visit.settle()
+    visit.check_charges()  # The customer may never come back.
+    visit.press()
+
+
+@pytest.mark.parametrize(
+    "play",
+    [
+        pay,
+        click_twice,
+        pay_in_two_tabs_with_one_decline,
+        pay_again_in_an_old_tab,
+        lose_an_answer_that_the_sdk_asks_for_again,
+        lose_every_answer,
+        get_declined,
+        fail_to_place_the_order,
+    ],
+)
+def test_a_basket_is_paid_once(visit, play):
+    play(visit)
+    visit.check_paid_once()
+
+
+@pytest.mark.parametrize("kill", around(STEPS_OF_THE_REQUEST) + AFTER_THE_COMMIT)
+def test_a_basket_is_paid_once_if_its_request_is_killed(visit, kill):
+    kill_the_request(visit, kill)
+    visit.check_paid_once()
+
+
+@pytest.mark.parametrize("kill", ["before_claim", *around(STEPS_OF_THE_TASK), "after_commit"])
+def test_the_sweeper_sends_a_capture_again_whose_worker_was_killed(enter, kill):
+    visit = enter()
+    pay(visit)
+    visit.run_tasks(kill)
+    assert StagedTask.objects.exists()
+    visit.check_paid_once()
+    assert visit.stripe.posts.count("capture") == 1
+
+
+@pytest.mark.parametrize("fault", ["lost request", "lost answer"])
+def test_a_capture_without_an_answer_is_booked_once(enter, fault):
+    visit = enter()
+    visit.stripe.faults["capture"] = [fault] * 3
+    pay(visit)
+    visit.check_paid_once()
+
+
+# The same on the plain hook
+
+
+@pytest.mark.parametrize("play", [pay, get_declined])
+def test_the_plain_hook_works_in_euros_without_a_fault(shop, enter, play):
+    visit = enter(urls=shop.plain)
+    play(visit)
+    visit.check_paid_once()
+
+
+@pytest.mark.parametrize(
+    ("currency", "play"),
+    [("EUR", click_twice), ("EUR", lose_every_answer), ("EUR", fail_to_place_the_order), ("JPY", pay)],
+)
+def test_the_plain_hook_charges_wrongly(shop, enter, currency, play):
+    visit = enter(currency, urls=shop.plain)
+    play(visit)
+    with pytest.raises(WrongCharges):
+        visit.check_paid_once()
+
+
+@pytest.mark.parametrize(("kill", "is_atomic"), [(f"after {AUTHORIZE}", False), (f"after {SEND_MAIL}", True)])
+def test_the_plain_hook_leaves_a_charge_without_an_order_if_it_is_killed(shop, enter, kill, is_atomic):
+    with pytest.raises(WrongCharges):
+        kill_the_request(enter(urls=shop.plain, is_atomic=is_atomic), kill)
+
+
+# What the guide says of its limits
+
+
+def test_a_second_click_places_no_second_hold_and_ends_on_the_list_of_orders(enter):
+    visit = enter()
+    pages = {response.headers["Location"] for response in visit.press_at_once("card", "card")}
+    assert pages == {"/checkout/thank-you/", "/accounts/orders/"}
+    assert visit.stripe.posts == ["payment_intent"]
+
+
+@pytest.mark.parametrize(("currency", "token"), [("EUR", "3ds"), ("EUR", "app"), ("EUR", "sepa"), ("CHF", "card")])
+def test_a_payment_that_the_hook_cannot_take_leaves_no_order_and_no_hold(enter, currency, token):
+    visit = enter(currency)
+    assert visit.press(token).status_code == 200
+    assert not visit.orders.exists()
+    assert not visit.stripe.all("payment_intent")
+    assert not StagedTask.objects.exists()
+
+
+def test_a_mail_that_fails_leaves_a_hold_and_no_order(visit):
+    with patch(SEND_MAIL, side_effect=OSError):
+        visit.press()
+    visit.settle()
+    assert not visit.orders.exists()
+    assert len(visit.list_intents("requires_capture")) == 1
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_staff_find_an_order_whose_capture_was_given_up_and_can_send_it_again(shop, enter, monkeypatch, has_moved):
+    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+    visit = enter()
+    pay(visit)
+    visit.stripe.faults["capture"] = [OUTAGE] * 100
+    visit.settle()
+    assert StagedTask.objects.get().last_error == "MaxRetriesExceededError"
+    assert list_unpaid(shop, visit, timedelta(hours=1)) == []
+    [order] = list_unpaid(shop, visit)
+
+    visit.stripe.faults.clear()
+    reference = order.sources.get().reference
+    if has_moved:
+        visit.stripe.create_capture({"id": reference})
+    run_in_fork(lambda: shop.tasks.capture.delay(reference) and None)
+    StagedTask.objects.all().delete()
+    visit.check_paid_once()
+    assert list_unpaid(shop, visit) == []
+
+
+def test_staff_find_an_order_whose_hold_was_canceled_until_they_cancel_it(shop, enter, monkeypatch):
+    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+    visit = enter()
+    pay(visit)
+    visit.stripe.create_cancel(*visit.list_intents("requires_capture"))
+    visit.settle()
+    visit.check_charges()
+    [order] = list_unpaid(shop, visit)
+    order.set_status("Cancelled")
+    assert list_unpaid(shop, visit) == []
+
+
+def count_lines(*blocks):
+    lines = [line.strip() for words in blocks for line in find_recipe(GUIDE, words).splitlines()]
+    return Counter(line for line in lines if line and not line.startswith(("import ", "from ", "# ")))
+
+
+def test_the_design_adds_at_most_30_lines_to_the_plain_hook():
+    safe = count_lines("# settings.py", "after the change", "# checkout/tasks.py")
+    assert (safe - count_lines("before the change")).total() <= 30
