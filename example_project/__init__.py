@@ -6,6 +6,7 @@ Copy from these:
 - ``storefront/``: a Pay button, saved cards and refunds through Stripe.
 - ``marketplace/``: payments that the server confirms at Stripe, and transfers to sellers.
 - ``bookshop/``: Stripe's hosted Checkout, and subscriptions.
+- ``payouts/``: the models of a payout run. The guide "Pay many payees" has the rest.
 - ``shop_settings.py`` and ``celery.py``: the configuration.
 
 Only the demo and the tests need these:

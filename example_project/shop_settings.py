@@ -33,6 +33,7 @@ INSTALLED_APPS = [
     "example_project.marketplace",
     "example_project.bookshop",
     "example_project.storefront",
+    "example_project.payouts",
 ]
 
 MIDDLEWARE = [

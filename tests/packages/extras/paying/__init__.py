@@ -7,6 +7,6 @@ Each module in ``MODULES`` has three names:
 - ``PLAYED``: the page and the name of each operation of the manual that these recipes run.
 """
 
-from . import bookshop, invoices, marketplace, processors, storefront
+from . import batches, bookshop, invoices, marketplace, processors, storefront
 
-MODULES = [bookshop, invoices, marketplace, processors, storefront]
+MODULES = [batches, bookshop, invoices, marketplace, processors, storefront]
