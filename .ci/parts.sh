@@ -23,11 +23,12 @@ part_lint_and_soak() {
     tox run-parallel --parallel=3 --parallel-no-spinner -e soak,lint,docs,dist
 }
 
-# Common stacks, real tracers, the oldest stripe with dj-stripe, and django-celery-beat. Each has one process.
+# Common stacks, a shop of django-oscar, real tracers, the oldest stripe, dj-stripe and django-celery-beat.
+# Each has one process, and often waits.
 part_other_packages() {
     install_project
     install_redis
-    tox run-parallel --parallel=2 --parallel-no-spinner -e stacks,tracers,djstripe,beat
+    tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
 # The latest release's default tier and the tests of its example, unchanged, on today's package.
