@@ -13,7 +13,9 @@ from ..core.contexts import contextmanager
 from ..internals.django import db
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
-_WRITTEN_TABLE = re.compile(r"\s*(?:/\*.*?\*/\s*)?(?:INSERT INTO|UPDATE|DELETE FROM) [`\"]?(\w+)", re.DOTALL)
+_WRITTEN_TABLE = re.compile(
+    r"\s*(?:/\*.*?\*/\s*)?(?:INSERT (?:OR IGNORE |IGNORE )?INTO|UPDATE|DELETE FROM) [`\"]?(\w+)", re.DOTALL
+)
 
 
 def is_write(sql: object) -> bool:

@@ -30,6 +30,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, operation
 from django_idempotency.outbox import stage
 from django_idempotency.testing import RetrySafety, recover_operations
+from django_idempotency.transactions.writes import find_written_table
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 from tests.integration.checks.helpers import check_views
@@ -207,6 +208,11 @@ def test_each_table_that_is_written_after_the_operation_gets_its_own_line(shop):
     shop.serve_payment(shop.declare(), lambda request: (User.objects.create(), Group.objects.update(name="order")))
     shop.post()
     assert sorted(warning.split()[5] for warning in shop.warnings) == ["auth_group", "auth_user"]
+
+
+@pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE", "INSERT IGNORE"])
+def test_the_table_of_an_insert_is_found_also_if_it_ignores_conflicts_as_for_many_to_many(verb):
+    assert find_written_table(f'{verb} INTO "auth_user_groups" VALUES (1, 1)') == "auth_user_groups"
 
 
 def test_a_write_after_the_operation_is_logged_if_the_view_then_raises(shop):

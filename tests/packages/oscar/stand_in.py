@@ -1,9 +1,9 @@
 """Stripe's stand-in, with what a hook that places a hold can meet.
 
-From the SDK's docstrings: ``error_on_requires_action`` fails an attempt that needs an action of the customer, and only
-an intent in "requires_capture" can be captured.
+From the SDK's docstrings: only an intent in "requires_capture" can be captured. From Stripe's changelog for the API
+version 2023-08-16: a confirmation needs a ``return_url`` unless redirects are forbidden.
 
-Assumed: that failure is a card error, also for approval in an app, and a debit with a later capture gets 400.
+Assumed: a debit with a later capture gets 400.
 """
 
 from tests.packages.extras.stripe_stand_in import StandIn, error
@@ -12,8 +12,8 @@ from tests.packages.extras.stripe_stand_in import StandIn, error
 class StandInWithHolds(StandIn):
     def create_payment_intent(self, params):
         token = params["confirmation_token"]
-        if token in ("3ds", "app") and params.get("error_on_requires_action"):
-            return error(402, "authentication_required", "card_error")
+        if params.get("automatic_payment_methods[allow_redirects]") != "never" and "return_url" not in params:
+            return error(400, param="return_url")
         if token == "sepa" and params.get("capture_method") == "manual":
             return error(400, param="capture_method")
         status, body = super().create_payment_intent(params)

@@ -242,7 +242,7 @@ def test_a_payment_that_the_hook_cannot_take_leaves_no_order_and_no_hold(enter, 
     visit = enter(currency)
     assert visit.press(token).status_code == 200
     assert not visit.orders.exists()
-    assert not visit.stripe.all("payment_intent")
+    assert {intent["status"] for intent in visit.stripe.all("payment_intent")} <= {"requires_action"}
     assert not StagedTask.objects.exists()
 
 
