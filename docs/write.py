@@ -124,15 +124,16 @@ _HEAD = """\
 
 
 def settings() -> str:
-    """The settings for the whole project. The page of the policy describes those that a view can override."""
+    """Each setting has a heading to link to. The page of the policy describes those that a view can override."""
     of_policy = [each.name.upper() for each in fields(IdempotencyPolicy)]
-    own = _list(
-        (f"`{name}` ({_shown(setting.default)})", setting.help)
-        for name, setting in SETTINGS.items()
-        if name not in of_policy
-    )
-    names = ", ".join(f"`{name}`" for name in of_policy if name in SETTINGS)
-    return f"These are the defaults for [the fields of a policy](policy.md): {names}.\n\nThe others are:\n\n{own}"
+    own, defaults = [], []
+    for name, setting in SETTINGS.items():
+        if name in of_policy:
+            text = f"Applies to each view whose policy does not set [`{name.lower()}`](policy.md#{name.lower()})."
+            defaults.append(_describe_option(name, text, _shown(setting.default)))
+        else:
+            own.append(_describe_option(name, setting.help, _shown(setting.default)))
+    return "\n\n".join(["## For the whole project", *own, "## Defaults for each view", *defaults])
 
 
 def policy() -> str:
@@ -140,14 +141,21 @@ def policy() -> str:
     missing = [each.name for each in fields(IdempotencyPolicy) if each.name not in described]
     if missing:
         raise ValueError(f"The docstring of IdempotencyPolicy says nothing of {missing}.")
-    return _list(
-        (f"`{each.name}` ({_fallback(each.name)})", described[each.name]) for each in fields(IdempotencyPolicy)
+    options = (
+        _describe_option(each.name, described[each.name], _fallback(each.name)) for each in fields(IdempotencyPolicy)
     )
+    return "\n\n".join(["## Fields", *options])
 
 
 def _fallback(field: str) -> str:
     setting = SETTINGS.get(field.upper())
-    return _shown(setting.default) if setting else "no setting"
+    if setting is None:
+        return "not set. This field has no setting"
+    return f"{_shown(setting.default)}, from the setting [`{field.upper()}`](settings.md#{field})"
+
+
+def _describe_option(name: str, text: str, default: str) -> str:
+    return f"### `{name}`\n\n{text}\n\nDefault: {default}."
 
 
 # --- errors and commands ---
