@@ -4,6 +4,7 @@ import ast
 import re
 from functools import cache
 from importlib import import_module
+from itertools import pairwise
 
 import pytest
 
@@ -93,7 +94,18 @@ def test_version_changelog_and_upgrade_guide_agree():
     earlier = [release for release in reversed(RELEASES) if release != version]
     assert find_in("CHANGELOG.md", rf"^## ({VERSION}) - \d{{4}}-\d\d-\d\d$") == [version, *earlier]
     assert find_in("docs/how-to/upgrade.md", rf"^\| ({VERSION}) \|") == [version, *earlier]
-    assert set(find_in("docs/how-to/upgrade.md", rf"^## From ({VERSION})$")) >= set(earlier)
+    assert find_in("docs/how-to/upgrade.md", rf"The present release is ({VERSION})") == [version]
+
+
+def test_the_guide_has_the_last_upgrade_step_and_the_changelog_each_older_one_under_its_release():
+    earlier = [release for release in RELEASES if release != django_idempotency.__version__]
+    assert find_in("docs/how-to/upgrade.md", r"^## From (.+)$") == [earlier[-1]]
+
+    steps = {}
+    for section in read("CHANGELOG.md").split("\n## "):
+        for origin in re.findall(r"^### Upgrade from (.+)$", section, re.MULTILINE):
+            steps[origin] = section.split()[0]
+    assert steps == dict(pairwise(["before 0.1.0", *earlier]))
 
 
 def test_no_message_names_a_file_of_the_docs_which_the_wheel_lacks():
