@@ -133,46 +133,49 @@ _positive = duration(timedelta(seconds=1))
 
 SETTINGS: dict[str, Setting] = {
     # What a project decides on its first day.
-    "DATABASES": Setting(("default",), _aliases, "Aliases that hold keys. A claim on any other alias is refused."),
+    "DATABASES": Setting(("default",), _aliases, "The aliases of all databases that may store records."),
     "SCOPE": _policy(
         "scope",
         None,
-        "Callable from request to the owner of the key. None: the authenticated user owns it.",
+        "A callable that gets the request and returns who owns its key. With None, the authenticated user does.",
         importable=True,
     ),
     "ALLOW_ANONYMOUS": _policy(
         "allow_anonymous", False, "Run the request of an anonymous caller unprotected, instead of refusing it."
     ),
-    "MODE": _policy("mode", IdempotencyMode.ATOMIC, "Which transactions the claim, the effect and the seal share."),
-    "RETENTION": _policy("retention", timedelta(days=1), "How long a sealed record answers retries."),
+    "MODE": _policy("mode", IdempotencyMode.ATOMIC, "How a request is divided into transactions."),
+    "RETENTION": _policy("retention", timedelta(days=1), "How long a stored response is replayed to retries."),
     "REQUIRED": _policy("required", True, "Refuse a request without a key."),
     "OBSERVE_ONLY": Setting(
         False,
         boolean,
-        "Protect nothing: count and log which keys clients send, and refuse no request because of its key. Use it "
-        "before you turn protection on.",
+        "If True, no request is protected, and none is refused because of its key. The package only counts and logs "
+        "which keys clients send. Use this setting before you turn protection on.",
     ),
     "ENCRYPTION_KEYS": Setting(
         None,
         _encryption_keys,
-        "Secrets that encrypt what is stored. The first one encrypts, and all decrypt. None: nothing is encrypted.",
+        "A list of secrets that encrypt the stored data. The first secret encrypts new data, and every secret in the "
+        "list can decrypt. With None, nothing is encrypted.",
         kind=tuple,
     ),
     # Requests and responses.
-    "HEADER": Setting("Idempotency-Key", _header_name, "Request header that carries the key."),
-    "REQUIRE_UUID": _policy("require_uuid", False, "Refuse a key in that header that is no UUID, except for webhooks."),
+    "HEADER": Setting("Idempotency-Key", _header_name, "The name of the request header that carries the key."),
+    "REQUIRE_UUID": _policy("require_uuid", False, "Refuse a request whose key is not a UUID. Webhooks are exempt."),
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
-    "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which release the key."),
-    "MAX_RESPONSE_BYTES": _policy("max_response_bytes", 1024 * 1024, "The largest body that is recorded, in bytes."),
+    "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which let a retry run again."),
+    "MAX_RESPONSE_BYTES": _policy("max_response_bytes", 1024 * 1024, "The size limit for a stored response body."),
     "REPLAY_HEADERS": _policy(
-        "replay_headers", None, "Response headers to replay. None: all that describe the result.", kind=tuple
+        "replay_headers", None, "The response headers to replay. None means all that describe the result.", kind=tuple
     ),
     "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as compressed.", importable=True),
     "RENDER_OPERATIONS": Setting(
         None,
         boolean,
-        "Send the result of an operation through the renderer of its view. None: no, but log if that would change it.",
+        "Whether the result of an operation passes through the renderer of its view. With True, it does. With False, "
+        "the client gets the result as it was recorded, in plain JSON. None acts like False, but logs a warning if "
+        "the renderer would have changed the result, for example by renaming its fields.",
         kind=bool,
     ),
     "WARN_OF_SECRETS": _policy(
@@ -181,84 +184,92 @@ SETTINGS: dict[str, Setting] = {
     "PROBLEM_BASE_URI": Setting(
         None,
         text,
-        "The beginning of the type URI of each problem. The name of the problem follows it. None: a page among the "
-        "static files of this package.",
+        'The beginning of the URI in the "type" of each problem document. The name of the problem, such as '
+        "key-reused, is appended. With None, the URI leads to a page among the static files of this package.",
     ),
     # Claims.
     "USING": _policy(
         "using",
         None,
-        "Alias that the effects commit in, or a callable from scope to alias. None: the alias that the router chooses.",
+        "The alias of the database that stores a view's records and its writes, or a callable that gets the scope and "
+        "returns the alias. With None, the database router chooses.",
         importable=True,
     ),
     "LEASE": _policy(
         "lease",
         timedelta(seconds=30),
-        "How long a claim is valid without renewal. After a worker was killed, retries wait for at most this long. "
-        "If it is set, it replaces RENEWAL_CAP in ATOMIC mode.",
+        "How long a claim is valid unless its worker renews it. After a worker was killed, retries wait for at most "
+        "this long. In ATOMIC mode, a lease that you set also replaces RENEWAL_CAP.",
     ),
     "MAX_WAIT": _policy(
         "max_wait",
         timedelta(seconds=1.5),
-        "How long a duplicate waits for the first request. Keep it below twice deadlock_timeout (1 s), or PostgreSQL "
-        "may cancel the first request.",
+        "How long a duplicate waits for the first request. Keep this time below twice PostgreSQL's deadlock_timeout "
+        "(1 s by default), or PostgreSQL may cancel the first request.",
     ),
     "RENEWAL_CAP": Setting(
         timedelta(minutes=15),
         _positive,
-        "How long a transaction may go without a statement, and how long a lease is renewed "
-        "while none is open. A hung view would keep its key and its locks for ever otherwise.",
+        "The longest time that a protected transaction may go without a query. While no transaction is open, this is "
+        "also the longest time for which a lease is renewed. Without this limit, a view that hangs would block its "
+        "retries and keep its locks for ever.",
     ),
     "STALE_AFTER": Setting(
         timedelta(seconds=20),
         duration(timedelta(milliseconds=1)),
-        "How long after the end of its lease a claim is stale, so that a sweeper takes it over. An operation can "
-        "declare another time.",
+        "How long a sweeper waits after a lease has expired, before it takes the claim over. For an operation, the "
+        "option stale_after decides.",
     ),
     "DERIVED_KEY_NAMESPACE": Setting(
         None,
         text,
-        "Sets derived keys apart from those of other deployments that share an account at another system. An operation "
-        "keeps the one that it began with.",
+        'A text, such as "staging", that goes into every derived key of an operation. Set it if two deployments share '
+        "an account at another system, so that they never send the same derived key. An operation in flight keeps the "
+        "namespace that it began with.",
     ),
     # Late requests and expired records.
     "MAX_RETENTION": Setting(
         timedelta(days=7),
         _positive,
-        "The longest retention of any policy. Partitions are made this far ahead, plus a margin.",
+        "The longest retention that any policy may have. On PostgreSQL, partitions for records are created this far "
+        "ahead, plus a margin.",
     ),
     "FLAT_DATABASES": Setting(
         None,
         _flat_aliases,
-        "PostgreSQL aliases that keep keys in a table without partitions, for Citus. Run migrate to move the keys.",
+        "The aliases of PostgreSQL databases that keep their records in a table without partitions, as Citus needs. "
+        "After you change this setting, run migrate to move the records.",
         kind=tuple,
     ),
     "FIRST_SENT_HEADER": Setting(
-        None, _header_name, "Request header in which clients send the time of their first attempt. None: they do not."
+        None,
+        _header_name,
+        "The name of a request header in which clients send the time of their first attempt, so that a late retry can "
+        "be recognised. With None, no such header is read.",
     ),
     "REFUSE_LATE": _policy(
-        "refuse_late", False, "Refuse a request that was first sent longer ago than the retention and has no record."
+        "refuse_late", False, "Refuse a retry that comes so late that the record of its first attempt may have expired."
     ),
     "TRUST_UUID7": _policy(
-        "trust_uuid7", False, "If the key is a UUID of version 7, take its time for when the request was first sent."
+        "trust_uuid7", False, "If the key is a UUID of version 7, take its timestamp as the time of the first attempt."
     ),
     # Monitoring and tests.
     "UNPROTECTED": Setting(
         None,
         _urls,
-        'URL prefixes that need no protection, such as ["/api/token/"]. If it is set, a check names all other '
-        "endpoints without protection. None: no check.",
+        'The prefixes of URLs that need no protection, such as ["/api/token/"]. If you set a list, the check W028 '
+        "reports every other endpoint that has no protection. With None, that check is off.",
         kind=tuple,
     ),
     "ADMIN_DATABASES": Setting(
         None,
         lambda name, value: value if callable(value) else _aliases(name, value),
-        "Aliases whose keys the admin shows, or a callable from request to them. None: the database of the account "
-        "that is logged in.",
+        "The aliases of the databases whose records the admin shows, or a callable that gets the request and returns "
+        "such aliases. With None, the admin shows the database that stores the logged-in user.",
         kind=tuple,
         importable=True,
     ),
-    "COUNTS": Setting(True, boolean, "Count how often each outcome occurs, by minute, in the first of DATABASES."),
+    "COUNTS": Setting(True, boolean, "Count the outcomes of requests by minute, in the first database of DATABASES."),
     "PROMETHEUS": Setting(False, boolean, 'Export metrics through prometheus-client (the extra "prometheus").'),
     "FAILPOINTS_ENABLED": Setting(
         False, boolean, "Obey the environment variable IDEMPOTENCY_FAILPOINTS. For tests only."

@@ -62,13 +62,13 @@ def once(
     """Let a function take effect once for each key. A repeated call returns the recorded result.
 
     Put it directly above ``def`` or ``@operation(...)``, and below the decorator of a task. If the function raises an
-    exception, its writes are rolled back and the key is free. An ``async def`` function is awaited as before.
+    exception, its writes are rolled back and a later call runs again. An ``async def`` function stays asynchronous.
 
     :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
         arguments by name. A key is any text that is not empty.
     :param name: identifies the function in records. The default is its dotted path, or the name of its operation. If
         the name changes, keys that were already used run again. Functions made by a factory each need their own name.
-    :param tenant: whom the key belongs to, if two tenants can have the same one: a template or a callable, as for
+    :param tenant: whom the key belongs to, if two tenants can have the same key: a template or a callable, as for
         ``key``.
     :param fields: these fields of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes,
         body_codec, using and fingerprint. Without a mode, the function joins an open transaction (ATOMIC), and is

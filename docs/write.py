@@ -19,6 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields
 from datetime import timedelta
+from functools import partial
 from http import HTTPStatus
 from inspect import Parameter, cleandoc, getsource, isclass, isfunction, signature
 from itertools import groupby
@@ -55,6 +56,14 @@ _PART = re.compile(
     r"(?P<begin>^<!-- from source: (?P<call>[^\n]+) -->$).*?(?P<end>^<!-- end -->$)", re.MULTILINE | re.DOTALL
 )
 
+_WORD = re.compile(
+    r"""
+    ^```(?s:.*?)^```$ | ^\#.*$ | \[[^]]+\]\([^)]+\)  # Blocks of code, headings and links stay as they are.
+    | `[^`]+` | IDEMPOTENCY\[[^]]+\] | (?<![\w.])[A-Z][A-Z0-9_]+\b
+    """,
+    re.MULTILINE | re.VERBOSE,
+)
+
 _SHIPPED = {PROBLEM_PAGE: "reference/problems.md", "django_idempotency/runbook.html": "how-to/runbook.md"}
 """The pages that a problem's ``type`` and the admin link to."""
 
@@ -69,7 +78,7 @@ def outdated() -> Iterator[tuple[Path, str]]:
     """Yield each page that differs from the code, and what it should be."""
     for path in sorted(DOCS.rglob("*.md")):
         text = path.read_text(encoding="utf-8")
-        if (new := _PART.sub(_write, text)) != text:
+        if (new := _PART.sub(partial(_write, page=path), text)) != text:
             yield path, new
     for name, source in _SHIPPED.items():
         shipped = PROJECT / "django_idempotency/static" / name
@@ -77,14 +86,32 @@ def outdated() -> Iterator[tuple[Path, str]]:
             yield shipped, page
 
 
-def _write(part: re.Match[str]) -> str:
+def _write(part: re.Match[str], page: Path) -> str:
     name, *arguments = part["call"].split()
-    return f"{part['begin']}\n\n{PARTS[name](*arguments).strip()}\n\n{part['end']}"
+    text = _link_options(PARTS[name](*arguments).strip(), page)
+    return f"{part['begin']}\n\n{text}\n\n{part['end']}"
+
+
+def _link_options(text: str, page: Path) -> str:
+    """Link the names of settings, and of fields of the policy, to their headings."""
+    # A field such as ``key`` or ``using`` has the same name as arguments of other functions.
+    distinct_fields = [each.name for each in fields(IdempotencyPolicy) if "_" in each.name]
+
+    def link(word: re.Match[str]) -> str:
+        shown = word[0].strip("`")
+        name = re.sub(r"""^IDEMPOTENCY\[["'](\w+)["']\]$""", r"\1", shown)
+        if name not in SETTINGS and name not in distinct_fields:
+            return word[0]
+        target = DOCS / "reference" / ("settings.md" if name in SETTINGS else "policy.md")
+        address = Path(os.path.relpath(target, page.parent)).as_posix()
+        return f"[`{shown}`]({address}#{name.lower()})"
+
+    return _WORD.sub(link, text)
 
 
 def _as_html(path: Path) -> str:
     """The page as the package ships it, for readers who do not have the manual."""
-    text = re.sub(r"<!-- .* -->\n", "", _PART.sub(_write, path.read_text(encoding="utf-8")))
+    text = re.sub(r"<!-- .* -->\n", "", _PART.sub(partial(_write, page=path), path.read_text(encoding="utf-8")))
     # Other pages are not shipped. A reader who needs a payment guide is told its name.
     text = re.sub(r"\[([^]]+)\]\((processors|stripe)\.md[^)]*\)", r"\1 (in the manual's page *\2*)", text)
     text = re.sub(r"\[([^]]+)\]\((?!#)[^)]+\)", r"\1", text)
@@ -129,7 +156,8 @@ def settings() -> str:
     own, defaults = [], []
     for name, setting in SETTINGS.items():
         if name in of_policy:
-            text = f"Applies to each view whose policy does not set [`{name.lower()}`](policy.md#{name.lower()})."
+            field = f"[`{name.lower()}`](policy.md#{name.lower()})"
+            text = f"{setting.help} A view can override this setting with the field {field} of its policy."
             defaults.append(_describe_option(name, text, _shown(setting.default)))
         else:
             own.append(_describe_option(name, setting.help, _shown(setting.default)))
@@ -155,7 +183,29 @@ def _fallback(field: str) -> str:
 
 
 def _describe_option(name: str, text: str, default: str) -> str:
+    if name.lower() in _EXPLAINED:
+        text += f" See {_EXPLAINED[name.lower()]}."
     return f"### `{name}`\n\n{text}\n\nDefault: {default}."
+
+
+_EXPLAINED = {
+    "admin_databases": "[scopes](../how-to/scopes.md)",
+    "body_codec": "[how to encrypt bodies](../how-to/secrets.md#encrypt-the-bodies-of-one-view)",
+    "derived_key_namespace": "[derived keys](../how-to/derived-keys.md)",
+    "encryption_keys": "[encryption](../how-to/encryption.md)",
+    "failpoints_enabled": "[failpoints](failpoints.md)",
+    "fingerprint": "[the rules for fingerprints](policy.md#rules-for-fingerprints)",
+    "flat_databases": "[Citus](../how-to/citus.md)",
+    "lease": "[how to choose a lease](../how-to/choose-a-mode.md#choose-a-lease)",
+    "mode": "[how to choose a mode](../how-to/choose-a-mode.md)",
+    "outcomes": "[the rules for outcomes](policy.md#rules-for-outcomes)",
+    "problem_base_uri": "[problems](problems.md)",
+    "replay_headers": "[the headers of a replay](headers.md#on-a-replay)",
+    "scope": "[scopes](../how-to/scopes.md)",
+    "stale_after": "[the sweeper](../how-to/sweeper.md)",
+    "verify": "[webhooks](../how-to/webhooks.md)",
+}
+"""Where a reader learns more about a setting, or about the field of the same name."""
 
 
 # --- errors and commands ---

@@ -39,18 +39,18 @@ _Tree: TypeAlias = "dict[str, _Tree]"
 
 @dataclass(frozen=True)
 class FingerprintRules:
-    """Which fields of the body, and which headers, must be the same in a retry. By default the whole body must.
+    """Which fields of the body, and which headers, must be the same in a retry. By default, the whole body.
 
     A field is a path of names with dots, such as ``metadata.sent_at``, and includes everything below it. In a list, the
-    path applies to each element: ``items.sent_at``. In a form, it is the name of a field or file, and also finds
-    ``items[0][sent_at]``. A missing field is not equal to null. If the body has a value where an included path expects
-    an object, the value is compared.
+    path applies to each element: ``items.sent_at``. In a form, a path is the name of a field or file, and
+    ``items.sent_at`` also matches ``items[0][sent_at]``. A missing field is not equal to null. If you include
+    ``card.id``, and a body has a text instead of an object as ``card``, that text is compared.
 
     The rules apply to JSON, forms and multipart forms. Any other body is compared as a whole.
 
     :param include: only these fields of the body are compared.
     :param exclude: these fields of the body are not compared. Use it for fields that a client changes on each attempt,
-        such as a time of sending. ``?signature`` is a parameter of the query string.
+        such as a time of sending. ``?signature`` excludes the parameter ``signature`` of the query string.
     :param headers: the names of request headers that are compared.
     """
 

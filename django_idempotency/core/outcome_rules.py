@@ -34,14 +34,14 @@ routing, throttling, locks and preconditions (RFC 9110, RFC 4918, RFC 6585, RFC 
 @former_field("release")
 @dataclass(frozen=True, eq=False)  # Mappings and callables cannot be hashed.
 class OutcomeRules:
-    """Decides whether a response is recorded (SEAL) or releases the key (RELEASE).
+    """Decides whether a response is recorded for retries (SEAL), or lets a retry run the view again (RELEASE).
 
-    The rules are tried in the order of the arguments, and the first one that applies wins. If no rule applies,
-    refusals that a retry may overcome release the key, such as 400, 403, every 5xx and a 4xx with ``Retry-After``.
-    All other responses are recorded.
+    The rules are tried in the order of the arguments, and the first one that applies wins. If no rule applies, the
+    decision is RELEASE for errors that a retry may overcome, such as 400, 403, every 5xx and a 4xx with
+    ``Retry-After``. All other responses are recorded.
 
     An exception is judged by its own ``status_code``. For example, the REST framework's ``ValidationError`` has 400,
-    so it releases the key even if your exception handler sends it as 422.
+    so the decision is RELEASE even if your exception handler sends it as 422.
 
     :param decide: ``callable(status, exception)`` that returns a :class:`Decision`, or None to try the next rule.
     :param by_exception: a decision for each exception class. The most specific class wins.

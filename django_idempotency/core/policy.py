@@ -56,42 +56,47 @@ class IdempotencyPolicy:
     """How an endpoint handles idempotency keys. A field that is None takes the value of the setting of its name.
 
     :param required: refuse a request without a key (400 missing-key). If False, such a request runs unprotected. In
-        PHASED mode it gets a generated key, so a sweeper can finish it, but a client's retry counts as a new request.
+        PHASED mode the package generates a key for the request, so that a sweeper can finish its operation, but a
+        client's retry still counts as a new request.
     :param methods: the HTTP methods that need a key.
     :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
-    :param key: ``callable(request)`` that returns the key or None. Use it if the key is not in the usual header.
-        ``django_idempotency.keys`` has helpers for other headers, bodies and forms.
-    :param scope: ``callable(request)`` that returns the owner of the key as a string, instead of the authenticated
-        user. It returns None if it cannot identify the caller, who is then refused. An empty string counts as None.
-    :param fingerprint: which parts of the body and which headers must be the same in a retry.
-    :param lease: how long a claim is valid without renewal. If you set it, here or in the settings, it also replaces
-        RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
+    :param key: ``callable(request)`` that returns the key or None. Set this field if the key is not in the usual
+        header. ``django_idempotency.keys`` has helpers for other headers, bodies and forms.
+    :param scope: ``callable(request)`` that returns the owner of the key as a string. Without it, the authenticated
+        user owns the key. If the callable returns None or an empty string, the request is refused.
+    :param fingerprint: a :class:`FingerprintRules` that says which parts of a request must be the same in a retry.
+    :param lease: how long a claim is valid unless its worker renews it. A lease that you set, here or in the settings,
+        also replaces RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
-        the other modes it gets 409 at once, unless ``duplicates_wait``.
-    :param retention: how long a sealed record answers retries; at most the setting MAX_RETENTION.
-    :param outcomes: which responses are recorded, and which release the key.
-    :param max_response_bytes: the largest body that is recorded. 0 records none: retries get response-not-stored.
+        the other modes a duplicate gets 409 at once, unless you set ``duplicates_wait``.
+    :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
+    :param outcomes: an :class:`OutcomeRules` that says which responses are recorded, and which let a retry run again.
+    :param max_response_bytes: the size of the largest response body that is stored. After a larger response, a retry
+        gets 410 response-not-stored, and does not run the view again. With 0, no body is stored.
     :param replay_headers: the names of the response headers to replay. None replays all that describe the result.
-    :param using: the alias of the database that the effects commit in, or ``callable(scope) -> alias``.
-    :param endpoint: a name that replaces the view's, so that retries survive a renaming of the view.
+    :param using: the alias of the database that stores the view's records and its writes, or ``callable(scope)`` that
+        returns the alias.
+    :param endpoint: the name that records use for the view. Set it so that retries survive a renaming of the view.
     :param body_codec: a :class:`BodyCodec` that transforms stored response bodies, for example to encrypt them.
     :param refuse_late: refuse (410 too-late) a request that was first sent longer ago than the retention and has no
-        record, instead of running it as new. The client sends the time in the header that the setting FIRST_SENT_HEADER
-        names, or in its key.
+        record, instead of running it as new. The client tells the time of its first attempt in the header that
+        FIRST_SENT_HEADER names, or in its key if you set ``trust_uuid7``.
     :param trust_uuid7: if the key is a UUID of version 7, use its timestamp as the time of the first attempt.
     :param compact: in a generic view of the REST framework, record the id of the object instead of the body. A replay
-        shows the object as it is then. Other views, and those in PHASED mode, record as usual.
-    :param verify: ``callable(request)`` that returns True if the signature of a request is valid, such as those in
-        ``django_idempotency.signatures``. It can be asynchronous. A request that fails it gets 403 before its key is
-        read, even under OBSERVE_ONLY. With ``verify``, ``methods`` defaults to POST, and all other methods get 405.
-    :param allow_anonymous: if a caller is not authenticated and the scope has no name for them, run the request
-        unprotected instead of refusing it (403 anonymous-scope). In PHASED mode it is still refused, because its retry
-        would call the other system again.
+        shows the object as it is at the time of the replay. Other views, and all views in PHASED mode, record the body.
+    :param verify: ``callable(request)`` that returns True if the signature of a request is valid. It may be
+        asynchronous, and ``django_idempotency.signatures`` has such callables. A request with an invalid signature gets
+        403 before its key is read, even under OBSERVE_ONLY. With ``verify``, ``methods`` defaults to POST, and all
+        other methods get 405.
+    :param allow_anonymous: if a caller is not authenticated and ``scope`` returns no owner, run the request unprotected
+        instead of refusing it (403 anonymous-scope). In PHASED mode the request is still refused, because a retry would
+        call the other system again.
     :param warn_of_secrets: log a warning if a response with a field such as ``token`` is stored in clear text.
-    :param require_uuid: refuse a key that is no UUID (400 malformed-key). The setting spares webhooks, and views with
-        their own ``key``.
-    :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the first response before it gets 409:
-        for five seconds, or the ``max_wait`` of its view. By default, only a form with ``from_form`` waits.
+    :param require_uuid: refuse a key that is not a UUID (400 malformed-key). The setting REQUIRE_UUID does not apply to
+        webhooks or to views with their own ``key``, but this field does.
+    :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
+        instead of getting 409 at once. The duplicate waits up to five seconds, or up to the ``max_wait`` that its view
+        sets. By default, duplicates wait only in a view whose ``key`` is ``from_form``.
     """
 
     required: bool | None = None

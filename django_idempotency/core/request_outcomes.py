@@ -11,68 +11,68 @@ ENDPOINT_LENGTH = 255
 class RequestOutcome(str, Enum):
     """What became of a request, of a sweep, or of a person's decision.
 
-    Each request counts once when it arrives. If it owned its key and no response was recorded, it also counts as
+    Each request counts once when it arrives. If the request ran and no response was recorded, it also counts as
     RELEASED, FENCED, HELD or UNAVAILABLE.
     """
 
     NEW = "new"
-    """Its key was free, and it ran."""
+    """The key had no record, and the request ran."""
 
     TAKEOVER = "takeover"
-    """The lease of its key had expired. It took the key over, and ran or continued."""
+    """The lease of an earlier attempt had expired. The request took the record over, and ran or continued."""
 
     REPLAYED = "replayed"
-    """It got the recorded response."""
+    """The request got the recorded response."""
 
     CONFLICT = "conflict"
-    """409: the first request with its key is running, or its outcome is unknown."""
+    """409: the first request with this key is running, or its outcome is unknown."""
 
     MISMATCH = "mismatch"
-    """422: the first request with its key had other content."""
+    """422: the first request with this key had other content."""
 
     MISSING_KEY = "missing_key"
-    """It had no key. It was refused, or ran unprotected if the policy does not require a key."""
+    """The request had no key. It was refused, or ran unprotected if the policy does not require a key."""
 
     MALFORMED_KEY = "malformed_key"
-    """400: its key, or the time at which it was first sent, was malformed."""
+    """400: the key, or the time of the first attempt, was malformed."""
 
     REFUSED = "refused"
-    """Its caller is anonymous, its signature is invalid, or its body cannot be compared with a retry."""
+    """The caller is anonymous, the signature is invalid, or the body cannot be compared with that of a retry."""
 
     LATE = "late"
-    """It came so late that an earlier record may have expired. It was refused or ran, depending on ``refuse_late``."""
+    """The request came so late that its record may have expired. ``refuse_late`` decides whether it ran."""
 
     NEARLY_LATE = "nearly_late"
-    """It came in the last quarter of the retention of its record. It also counts with its own outcome."""
+    """A retry came in the last quarter of the retention. The retry also counts under its usual outcome."""
 
     UNAVAILABLE = "unavailable"
-    """503: the database of the keys did not answer, or any database rolled the view back. If the request
-    also counts as NEW, the view has run. A retry gets its outcome, or runs it again if it was rolled back.
-    Also the 500 of a view that was silent for too long."""
+    """503: the database of the records did not answer, or any database rolled the view back. If the request
+    also counts as NEW, the view has run. A retry then gets the response, or runs the view again after a rollback.
+    The problem 500 silent-too-long counts here too."""
 
     OBSERVED = "observed"
-    """It had a key and ran unprotected, by the setting OBSERVE_ONLY."""
+    """The request had a key and ran unprotected, because of the setting OBSERVE_ONLY."""
 
     ANONYMOUS = "anonymous"
-    """It had a key and ran unprotected, because its caller is anonymous and the policy has ``allow_anonymous``."""
+    """The request of an anonymous caller had a key and ran unprotected, because of ``allow_anonymous``."""
 
     LEFT_OUT = "left_out"
-    """It had a key and ran unprotected, because ``protect()`` could not protect its view."""
+    """The request had a key and ran unprotected, because ``protect()`` could not protect its view."""
 
     RELEASED = "released"
-    """It was rolled back, and its key is free again."""
+    """The request was rolled back, and a retry with its key runs again."""
 
     FENCED = "fenced"
-    """It had lost its lease, and was rolled back."""
+    """The request had lost its lease, and was rolled back."""
 
     HELD = "held"
-    """Its outcome is unknown. A sweeper or a person finds out."""
+    """The outcome of the request is unknown. A sweeper or a person has to find it out."""
 
     GIVEN_UP = "given_up"
     """A call counted as declined, because no attempt was executed within ``give_up_after``."""
 
     SWEPT_RELEASED = "swept_released"
-    """A sweeper found that nothing had happened, and released the key."""
+    """A sweeper found that nothing had happened, and released the record."""
 
     SWEPT_FINISHED = "swept_finished"
     """A sweeper finished the operation."""
@@ -87,7 +87,7 @@ class RequestOutcome(str, Enum):
     """A person recorded the outcome."""
 
     SWEEP = "sweep"
-    """A sweep began. The alias of the database is in the place of the endpoint."""
+    """A sweep began. For this outcome, ``endpoint`` is the alias of the database."""
 
 
 def outcome_of(error: BaseException) -> RequestOutcome | None:

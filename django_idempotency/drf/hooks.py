@@ -31,7 +31,7 @@ class Hooks(_Base):
     idempotency_policy: IdempotencyPolicy | None = IdempotencyPolicy()
 
     def get_idempotency_policy(self) -> IdempotencyPolicy | None:
-        """Return the policy for this request, or None to leave it unprotected. GET, HEAD and OPTIONS do not ask for it.
+        """Return the policy for this request, or None to leave it unprotected. Not called for GET, HEAD and OPTIONS.
 
         The fields that ``@idempotent`` sets on the handler replace those of this policy. Such a handler is protected
         even if this returns None: its other fields are those of ``idempotency_policy`` then. If ``idempotency_policy``
@@ -40,7 +40,7 @@ class Hooks(_Base):
         return self.idempotency_policy
 
     def get_idempotency_key(self, request: Request, policy: ResolvedPolicy | None = None) -> str | None:
-        """Return the client's key, or None. A text gets 400 unless it has 1 to 255 printable ASCII characters.
+        """Return the client's key, or None. A key that is not 1 to 255 printable ASCII characters leads to 400.
 
         To read the key from another place, set ``key`` in the policy instead of overriding this method. The OpenAPI
         schema and the refusal of a request without a key name only the place in the policy. An override that reads the

@@ -1,4 +1,4 @@
-"""Create the partitions for sealed keys, as far ahead as MAX_RETENTION asks for.
+"""Create the partitions for sealed records, far enough ahead for MAX_RETENTION.
 
 Without the scheduled task of Celery, run this command daily as the owner of the table. A request creates a partition
 only in an emergency. Existing partitions are not changed.

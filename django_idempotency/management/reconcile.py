@@ -65,7 +65,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         type=_moment,
         default="1d",
         metavar="WHEN",
-        help="the time of the first row: 90m, 12h or 7d ago, or a date or time as in 2026-11-30T08:00 (default: 1d)",
+        help="read rows since this time: 90m, 12h or 7d ago, or a date or time as in 2026-11-30T08:00 (default: 1d)",
     )
     parser.add_argument(
         "--limit",

@@ -1,4 +1,4 @@
-"""Free a key whose worker is gone, so that the next request under it runs from the beginning.
+"""Release a record whose worker is gone, so that the next request with its key runs from the beginning.
 
 The lease must have expired, and nothing may have begun under the key. If something has begun, --whatever-happened and a
 reason are needed, and the release may lead to a second effect. The log records the id and the reason, but not who
@@ -40,12 +40,12 @@ class _DryRun(Exception):
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("key", metavar="KEY", help="as the client sent it, with or without its quotes; or an id")
+    parser.add_argument("key", metavar="KEY", help="the key as the client sent it, quoted or not; or a record's id")
     parser.add_argument("--scope", help="the whole scope of the key, as the subcommand show prints it")
     reports.add_arguments(parser)
-    parser.add_argument("--dry-run", action="store_true", help="only print whether the key would be released")
+    parser.add_argument("--dry-run", action="store_true", help="only print whether the record would be released")
     parser.add_argument(
-        "--whatever-happened", action="store_true", help="release the key even if something may have happened under it"
+        "--whatever-happened", action="store_true", help="release the record even if its request may have had an effect"
     )
     parser.add_argument("--reason", metavar="TEXT", help="why, for the log; needed with --whatever-happened")
 

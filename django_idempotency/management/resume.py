@@ -1,4 +1,4 @@
-"""Hand keys that are paused or need review back to the sweeper, for example after a fix is deployed.
+"""Hand records that are paused or need review back to the sweeper, for example after a fix is deployed.
 
 A key must meet all given conditions. Its lease still counts, and a call that may not be sent again is not sent: that
 key needs review again. If somebody has finished a request by hand, record its answer in the admin first.
@@ -47,13 +47,13 @@ class ResumeReport(DatabaseReport):
 
 def add_arguments(parser: ArgumentParser) -> None:
     causes = [cause.value for cause in Cause]
-    parser.add_argument("--operation", metavar="NAME", help="only keys of this operation")
-    parser.add_argument("--system", metavar="NAME", help="only keys that wait for this system")
+    parser.add_argument("--operation", metavar="NAME", help="only records of this operation")
+    parser.add_argument("--system", metavar="NAME", help="only records that wait for this system")
     parser.add_argument("--cause", metavar="CAUSE", choices=causes, help=f"only one of: {', '.join(causes)}")
-    parser.add_argument("--older-than", metavar="AGE", type=_parse_age, help="only keys older than 90m, 12h or 7d, say")
+    parser.add_argument("--older-than", metavar="AGE", type=_parse_age, help="only records older than AGE, such as 12h")
     reports.add_arguments(parser)
-    parser.add_argument("--dry-run", action="store_true", help="only print how many keys would be resumed")
-    parser.add_argument("--reason", metavar="TEXT", help="why, for the log of each key; needed without --dry-run")
+    parser.add_argument("--dry-run", action="store_true", help="only print how many records would be resumed")
+    parser.add_argument("--reason", metavar="TEXT", help="why, for the log of each record; needed without --dry-run")
     parser.add_argument("--user", metavar="NAME", help="your username, to put the reason into the admin's history too")
 
 

@@ -65,7 +65,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         type=reports.positive(float),
         default=60.0,
         metavar="SECONDS",
-        help="for the search of each database (default: 60)",
+        help="how long to search each database (default: 60)",
     )
     reports.add_arguments(parser)
     parser.add_argument("--body", action="store_true", help="print the stored body too, which may be anybody's data")

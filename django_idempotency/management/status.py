@@ -1,4 +1,4 @@
-"""Show the state of the store: what unfinished keys wait for, how far partitions reach, and signs of broken clients.
+"""Show what unfinished records wait for, how far ahead partitions exist, and signs of broken clients.
 
 It ends with status 3 if somebody has to act: keys or endpoints keep failing, partitions run out, no sweeper runs, a key
 needs review, another system will soon forget a call without an answer, nobody prunes, vacuum does not keep up, a right

@@ -82,7 +82,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         type=reports.positive(int),
         default=_Default(sweeping.DEFAULT_LIMIT),
         metavar="N",
-        help="claims on each database (default: 1000 for each thread)",
+        help="the most claims to sweep on each database (default: 1000 for each thread)",
     )
     parser.add_argument(
         "--concurrency",

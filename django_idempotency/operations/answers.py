@@ -147,7 +147,7 @@ def refuse_resend(call: Step, options: CallOptions) -> MayNotSendAgain:
 
 
 class OperationChanged(NeedsReview, RuntimeError):
-    """The record of an operation does not fit the code that is deployed now. The key is held and needs review."""
+    """The record of an operation does not fit the deployed code. The record is held and needs review."""
 
     hold_cause = Cause.CODE_CHANGED
 

@@ -114,21 +114,23 @@ def operation(
 
     :param name: identifies the operation in records. If you change it, operations in flight need review. Under
         ``@once``, also pass the old name as ``@once(name=...)``, or keys that were already used run again.
-    :param downstream_takes_keys: the other system returns its recorded answer if it gets a key again. Only then is a
-        call without an answer sent again.
+    :param downstream_takes_keys: True if the other system returns its first answer when it gets a derived key again.
+        Only then is a call without an answer sent again.
     :param resolver: ``callable(record)`` that asks the other system about ``record.progress.open_call`` and returns
-        :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. A retry or a sweeper calls it, outside any
-        transaction.
+        :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. A retry or a sweeper calls the resolver, outside
+        any transaction.
     :param void: ``function(op, **parameters)`` that reverses a call whose outcome is unknown, and returns
-        ``op.finish(...)``. Give its calls new names: reusing the name of the unanswered call sends that request again.
-        The reversal must work even if the original request arrives after it, as from a suspended worker.
+        ``op.finish(...)``. Give the void's calls new names: reusing the name of the unanswered call sends that request
+        again. The reversal must work even if the original request arrives later than the reversal, as from a suspended
+        worker.
     :param call_timeout: the longest time that a call may take. To enforce it, pass ``op.call_timeout`` to your client.
-    :param downstream_retention: how long the other system remembers a key. After three quarters of that time, a call is
-        neither sent again nor reversed.
+    :param downstream_retention: how long the other system remembers a derived key. After three quarters of that time, a
+        call is neither sent again nor reversed.
     :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice the longest
         time-out of a call).
     :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.
-    :param systems: every :class:`System` that you pass to ``op.call``. The options above are their defaults.
+    :param systems: every :class:`System` that you pass to ``op.call``. The options above are the defaults for each
+        system.
     :param fields: these fields of :class:`IdempotencyPolicy`: lease, max_wait, retention, max_response_bytes,
         body_codec, using and fingerprint. Set the others on the view.
     :raises PolicyError: an argument is wrong.

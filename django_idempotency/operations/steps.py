@@ -47,7 +47,7 @@ from .terms import NAMESPACE
 
 
 class Op:
-    """The first argument of an operation's function. Only the thread that owns the key may use it."""
+    """The first argument of an operation's function. Only the thread that runs the operation may use it."""
 
     def __init__(
         self,
@@ -76,14 +76,14 @@ class Op:
 
     @property
     def call_timeout(self) -> float:
-        """The seconds that a call may take. Pass them to the client library that makes the call. Read it inside the
-        function of the call, where it is the time-out of that call's system."""
+        """The seconds that a call may take. Pass this value to the client library that makes the call. Read it inside
+        the function that you pass to ``op.call``, where it is the time-out of that call's system."""
         return self._options.timeout.total_seconds()
 
     @property
     def current_call(self) -> Step:
-        """In the function of a call, that call. It has the time ``started_at`` of its first attempt, and
-        ``has_earlier_doubt``, which is True if an attempt before this one may have been executed."""
+        """The call that is being sent. Read it inside the function that you pass to ``op.call``. ``started_at`` is the
+        time of its first attempt, and ``has_earlier_doubt`` is True if an earlier attempt may have been executed."""
         call = None
         if self._sending and self._claim.progress:
             call = self._claim.progress.step(self._sending)
@@ -102,8 +102,8 @@ class Op:
     def patched(self, name: str) -> bool:
         """Return False in a run that had passed this place before the change ``name`` was deployed, otherwise True.
 
-        Use it to add or drop a step while operations are in flight. In a ``void``, it returns whether the operation
-        has taken the new path.
+        Use ``if op.patched(name):`` to add or drop a step while operations are in flight. In a ``void``, the method
+        returns whether the operation that is being reversed took the new branch.
         """
         _check_name(name, "patch")
         if name not in self._patches:
@@ -112,7 +112,7 @@ class Op:
         return self._patches[name]
 
     def derived_key(self, step: str) -> str:
-        """Return the key that :meth:`call` passes to the function of this step."""
+        """Return the derived key that :meth:`call` passes to the function of this step."""
         row = self._claim.row
         recorded = self._progress.step(step)
         if recorded is not None and recorded.key is not None:
@@ -129,7 +129,7 @@ class Op:
 
         :returns: the result as it is stored. Later runs return it without calling ``fn``.
         :raises NotStorable: the result cannot be stored. Nothing is committed.
-        :raises LeaseLost: another attempt owns the key, or the database has lost a phase. Nothing is committed.
+        :raises LeaseLost: another attempt owns the record, or the database has lost a phase. Nothing is committed.
         """
         step = self._begin(name, StepKind.PHASE)
         if step is None:
@@ -168,10 +168,11 @@ class Op:
 
         :param fn: ``callable(key) -> result``. It sends the derived key with the request. If the answer is definitive,
             it returns the result or raises :class:`Declined`. If this attempt has certainly had no effect, it raises
-            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the key is held. After
-            :class:`MayNotSendAgain`, it needs review at once. The function may be asynchronous.
+            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the record is held. If
+            ``fn`` raises :class:`MayNotSendAgain`, the record needs review at once. The function may be asynchronous.
         :param system: the :class:`System` that is called, if the options of the operation do not describe it.
-        :raises Declined: the other system refused, now or in an earlier run, or executed no attempt in time.
+        :raises Declined: the other system refused, now or in an earlier run, or executed no attempt within
+            ``give_up_after``.
         :raises OutcomeUnknown: the other system may or may not have acted.
         :raises CallInTransaction: a transaction is open.
         """
@@ -231,11 +232,12 @@ class Op:
         return replace(started, compensating=started.compensating or self._compensating)
 
     def finish(self, fn: Callable[[], Any], *, status: int = 201, headers: Sequence[tuple[str, str]] = ()) -> Answer:
-        """Run ``fn`` in the last transaction, and seal the key with its result.
+        """Run ``fn`` in the last transaction, and store its result as the response.
 
         :param fn: returns the body. The client gets it as JSON, now and on each retry.
-        :param status: of the response, for example 402 if the payment was declined.
-        :param headers: of the response, in pairs such as ``("Location", "/charges/7/")``. Each retry gets them too.
+        :param status: the status of the response, for example 402 if the payment was declined.
+        :param headers: the headers of the response, in pairs such as ``("Location", "/charges/7/")``. Each retry gets
+            them too.
         """
         self._check_order("op.finish")
         if not 200 <= status < 500:

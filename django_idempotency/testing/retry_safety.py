@@ -100,8 +100,8 @@ class RetrySafety:
         :param outside: returns how often the view has called other systems or queued tasks, as your fakes of them
             count it. For an operation, count what the other system has done, such as its charges. Mails are always
             counted.
-        :param sent: returns all calls that your fakes have received, such as ``lambda: charge.call_args_list``. They
-            must be equal if a request runs from scratch after its commits are lost.
+        :param sent: returns all calls that your fakes have received, such as ``lambda: charge.call_args_list``. If the
+            database loses a request's commits and the request runs again, it must send equal calls.
         :param other_data: a body that the endpoint must refuse under the same key. By default, ``data`` with one more
             field. Pass ``data`` itself if the policy compares only the key, such as the id of an event.
         :param other_user: a user who must not get the response. By default, a new one.

@@ -31,11 +31,11 @@ def add_arguments(parser: ArgumentParser) -> None:
         "that nothing accounts for, or that it lists more than once",
     )
     parser.add_argument(
-        "--column", metavar="NAME", help="the heading of their column, or its number from 1 (default: found by content)"
+        "--column", metavar="NAME", help="that file's column, by heading or number from 1 (default: found by content)"
     )
-    parser.add_argument("--step", action="append", metavar="NAME", help="the step of those keys; may be repeated")
+    parser.add_argument("--step", action="append", metavar="NAME", help="the derived keys' step; may be repeated")
     parser.add_argument(
-        "--field", action="append", metavar="APP.MODEL.FIELD", help="where those references are kept; may be repeated"
+        "--field", action="append", metavar="APP.MODEL.FIELD", help="a model field of references; may be repeated"
     )
 
 
