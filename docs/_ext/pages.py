@@ -11,11 +11,13 @@ from sphinx.application import Sphinx
 
 _DIAGRAM = re.compile(r"^!\[(?P<alt>[^\]]+)\]\((?:\.\./)?_diagrams/(?P<name>\w+\.svg)\)$", re.MULTILINE)
 _LISTED = re.compile(r"^- .*?\]\((?P<page>[\w/-]+)\.md\)", re.MULTILINE)
-_IN_TABLE = re.compile(r"\]\((?P<page>[\w-]+)\.md\)(?=.*\|$)", re.MULTILINE)
+_GROUP = re.compile(r"^\| (?P<heading>[^|]+) \| (?P<links>\[.*) \|$", re.MULTILINE)
+_LINKED = re.compile(r"\]\((?P<page>[\w-]+)\.md\)")
 _BOX = re.compile(r"^> \[!(?P<kind>WARNING|NOTE)\]\n(?P<lines>(?:>.*\n)+)", re.MULTILINE)
 _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
 FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
+FIRST_PAGES = ["tutorial/index", "tutorial/card-payments", "how-to/index"]
 
 
 def complete(app: Sphinx, docname: str, source: list[str]) -> None:
@@ -27,20 +29,24 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
         text = path.read_text(encoding="utf-8").replace("](docs/", "](")
         for page, file in FROM_THE_ROOT.items():
             text = text.replace(f"]({file}", f"]({page}.md")
-    if docname == "how-to/index":
-        app.env.note_dependency(str(root / "index.md"))
-        on_front_page = _LISTED.findall((root / "index.md").read_text(encoding="utf-8"))
-        text += _toctree("Guides", [page for page in _IN_TABLE.findall(text) if f"how-to/{page}" not in on_front_page])
-    elif docname.endswith("index"):
-        text += "".join(_navigation(section) for section in text.split("\n## "))
+    if docname == "index":
+        guides = root / "how-to/index.md"
+        app.env.note_dependency(str(guides))
+        text += _sidebar(text, guides.read_text(encoding="utf-8"))
+    if docname == "reference/index":
+        text += _toctree("Reference", _LISTED.findall(text))
     text = _BOX.sub(_as_admonition, text)
     source[0] = _DIAGRAM.sub(lambda match: _inline(root, match), text)
 
 
-def _navigation(section: str) -> str:
-    """The pages that a section of an index lists. The navigation shows the heading of the section above them."""
-    heading = section.partition("\n")[0].removeprefix("# ")
-    return _toctree(heading, _LISTED.findall(section))
+def _sidebar(front_page: str, guides: str) -> str:
+    """The theme shows only the captions of the front page, so the groups of the guides are added there."""
+    sidebar = _toctree("Start here", FIRST_PAGES)
+    table_of_groups = guides.partition("\n## ")[0]
+    for heading, links in _GROUP.findall(table_of_groups):
+        sidebar += _toctree(heading.capitalize(), [f"how-to/{page}" for page in _LINKED.findall(links)])
+    last_section = front_page.partition("\n## Look it up\n")[2]
+    return sidebar + _toctree("Look it up", _LISTED.findall(last_section))
 
 
 def _toctree(heading: str, pages: list[str]) -> str:

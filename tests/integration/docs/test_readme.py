@@ -1,4 +1,4 @@
-"""The settings and the viewset of the README and of the manual's first page, as they are printed there."""
+"""The examples of the README and of the manual's first page, as they are printed there."""
 
 import pytest
 from django.contrib.auth.models import Group, User
@@ -9,7 +9,7 @@ from rest_framework.views import exception_handler
 
 from django_idempotency import tasks
 from tests.support.recipes import find_recipe, run_recipe
-from tests.support.walkthrough import REPOSITORY, Walkthrough
+from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of
 
 README = "../../README.md"
 
@@ -82,23 +82,34 @@ def test_as_the_readme_says_a_returned_refusal_is_final_and_a_raised_validation_
 NEW_PROJECT = """
 ```sh
 django-admin startproject shop .
-touch shop/views.py
+touch shop/models.py shop/views.py
 ```
 
 ```python
 # shop/settings.py, at the end
+INSTALLED_APPS += ["shop"]
 {settings}```
 
 ```python
+# shop/models.py
+from django.db import models
+
+
+class Charge(models.Model):
+    amount = models.PositiveIntegerField()
+```
+
+```python
 # shop/views.py
-from django.contrib.auth.models import Group as Charge
 from rest_framework import serializers
+
+from .models import Charge
 
 
 class ChargeSerializer(serializers.ModelSerializer):
     class Meta:
         model = Charge
-        fields = ["id", "name"]
+        fields = ["id", "amount"]
 
 
 {views}```
@@ -113,6 +124,7 @@ urlpatterns = [path("charges/", ChargeViewSet.as_view({{"get": "list", "post": "
 ```
 
 ```sh
+python manage.py makemigrations shop
 python manage.py migrate
 DJANGO_SUPERUSER_PASSWORD=secret python manage.py createsuperuser --noinput --username ann --email ann@example.com
 ```
@@ -128,19 +140,22 @@ curl -i -u ann:secret http://127.0.0.1:8000/charges/ -H 'Accept: text/html'
 ```text
 HTTP/1.1 200 OK
 ```
-
-```sh
-for attempt in 1 2; do
-    curl -i -u ann:secret http://127.0.0.1:8000/charges/ -H 'Content-Type: application/json' \\
-        -H 'Idempotency-Key: one' -d '{{"name": "tea"}}'
-done
-```
-
-```text
-HTTP/1.1 201 Created
-Idempotent-Replayed: true
-```
 """
+
+
+def find_exchanges(page):
+    """Return each command of the page's first block, with the answer that is printed below it."""
+    first = blocks_of((REPOSITORY / "docs/how-to" / page).read_text(encoding="utf-8"))[0]
+    exchanges = first.text.replace("\\\n", "").split("$ ")[1:]
+    return [exchange.split("\n", 1) for exchange in exchanges]
+
+
+@pytest.mark.parametrize("page", [README, "../index.md"])
+def test_a_first_page_begins_with_two_equal_requests_of_which_the_second_is_replayed(page):
+    (request, answer), (retry, replay) = find_exchanges(page)
+    assert retry == request
+    assert replay != answer
+    assert replay.replace("Idempotent-Replayed: true\n", "") == answer
 
 
 @pytest.mark.full
@@ -150,5 +165,8 @@ def test_the_first_example_pasted_into_a_new_project_serves_a_browser_and_replay
     reader = Walkthrough(tmp_path, installed_wheel, own_curl=True)
     try:
         reader.follow(steps)
+        for command, answer in find_exchanges(page):
+            reader.follow(f"```sh\n{command}\n```\n\n```text\n{answer}```")
+            assert ("Idempotent-Replayed" in reader.printed) == ("Idempotent-Replayed" in answer)
     finally:
         reader.close()

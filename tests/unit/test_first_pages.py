@@ -1,0 +1,37 @@
+"""What the README and the indexes of the manual say about the package, and about the other pages."""
+
+import re
+
+import pytest
+
+from tests.support.recipes import find_recipe
+from tests.support.walkthrough import REPOSITORY
+
+
+def read(path):
+    return (REPOSITORY / path).read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/index.md"])
+def test_a_first_page_names_the_versions_of_python_and_django_that_the_package_declares(page):
+    project = read("pyproject.toml")
+    (python,) = re.findall(r'requires-python = ">=([\d.]+)"', project)
+    djangos = re.findall(r'"Framework :: Django :: ([\d.]+)"', project)
+    assert f"Python {python}+, Django {djangos[0]} to {djangos[-1]}," in read(page)
+
+
+def test_the_manual_names_the_oldest_rest_framework_that_the_package_allows():
+    (oldest,) = set(re.findall(r'"djangorestframework>=([\d.]+)"', read("pyproject.toml")))
+    assert f"REST framework {oldest}+" in read("docs/index.md")
+
+
+def test_the_manual_starts_the_demo_with_the_command_of_the_readme():
+    in_manual = find_recipe("../index.md", "example_project.demo", language="sh")
+    assert in_manual == find_recipe("../../README.md", "example_project.demo", language="sh")
+
+
+def test_each_guide_is_in_exactly_one_group_of_the_sidebar():
+    table_of_groups = read("docs/how-to/index.md").partition("\n## ")[0]
+    grouped = re.findall(r"\]\(([\w-]+\.md)\)", table_of_groups)
+    guides = [path.name for path in (REPOSITORY / "docs/how-to").glob("*.md") if path.name != "index.md"]
+    assert sorted(grouped) == sorted(guides)
