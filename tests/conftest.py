@@ -127,6 +127,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if item not in set(left_out)]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Start the many servers of acceptance/ and packages/ without coverage, which would add minutes to a run."""
+    folder = item.path.relative_to(Path(__file__).parent).parts[0]
+    with pytest.MonkeyPatch.context() as environment:
+        if folder in ("acceptance", "packages"):
+            environment.delenv("COVERAGE_PROCESS_CONFIG", raising=False)
+        return (yield)
+
+
 def describe_database() -> str:
     """Name the server that the suite runs on, without credentials; raise UsageError if it does not answer."""
     if connection.vendor == "sqlite":

@@ -107,6 +107,8 @@ class Browser:
         if link is None:
             self.press(Keys.ENTER)
         else:
+            # A theme may scroll smoothly, and the driver would then click before the link is in view.
+            self.ask("arguments[0].scrollIntoView({block: 'center', behavior: 'instant'})", link)
             link.click()
         self.arrive()
 

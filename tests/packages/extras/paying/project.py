@@ -8,6 +8,7 @@ from types import ModuleType, SimpleNamespace
 import httpx
 from django.urls import include, path
 
+from django_idempotency import functions
 from django_idempotency.stripe import Stripe
 from example_project.marketplace.models import Order
 from tests.support.releases import RELEASES
@@ -23,6 +24,9 @@ class Project:
         self.client = httpx.Client(base_url=f"http://{processor.address}", verify=False)
         self.app = ModuleType("shop")
         monkeypatch.setitem(sys.modules, "shop", self.app)
+        # Other tests paste the same functions into other modules, and @once refuses two functions of one name.
+        known = {name: each for name, each in functions._functions.items() if not each.path.startswith("shop.")}
+        monkeypatch.setattr(functions, "_functions", known)
         old_payments = SimpleNamespace(objects=SimpleNamespace(create=lambda **fields: SimpleNamespace(pk=1)))
         self.add("models", SimpleNamespace(Order=Order, Payment=old_payments))
         processor.paid, processor.failed, processor.present = "paid", "failed", lambda found: found
