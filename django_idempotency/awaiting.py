@@ -31,7 +31,7 @@ _of_thread: ContextVar[Sequence[BaseDatabaseWrapper]] = ContextVar("connections_
 
 
 async def acall(function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Await an operation or a synchronous ``@once`` function. A cancellation waits until it has ended."""
+    """Await an operation or a synchronous ``@once`` function. Cancelling waits for the function to end."""
     result: _T = await to_async(lambda: awaited(function(*args, **kwargs)))()
     return result
 

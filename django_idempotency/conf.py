@@ -137,7 +137,8 @@ SETTINGS: dict[str, Setting] = {
     "SCOPE": _policy(
         "scope",
         None,
-        "A callable that gets the request and returns who owns its key. With None, the authenticated user does.",
+        "A callable that gets the request and returns who owns its key. With None, the authenticated user owns the "
+        "key.",
         importable=True,
     ),
     "ALLOW_ANONYMOUS": _policy(
@@ -169,13 +170,18 @@ SETTINGS: dict[str, Setting] = {
     "REPLAY_HEADERS": _policy(
         "replay_headers", None, "The response headers to replay. None means all that describe the result.", kind=tuple
     ),
-    "BODY_CODEC": _policy("body_codec", None, "How response bodies are stored, such as compressed.", importable=True),
+    "BODY_CODEC": _policy(
+        "body_codec",
+        None,
+        "A BodyCodec that transforms stored response bodies, for example to compress them.",
+        importable=True,
+    ),
     "RENDER_OPERATIONS": Setting(
         None,
         boolean,
-        "Whether the result of an operation passes through the renderer of its view. With True, it does. With False, "
-        "the client gets the result as it was recorded, in plain JSON. None acts like False, but logs a warning if "
-        "the renderer would have changed the result, for example by renaming its fields.",
+        "Whether the result of an operation passes through the renderer of its view. With True, the view renders the "
+        "result. With False, the client gets the result as it was recorded, in plain JSON. None acts like False, but "
+        "logs a warning if the renderer would have changed the result, for example by renaming its fields.",
         kind=bool,
     ),
     "WARN_OF_SECRETS": _policy(
@@ -199,7 +205,8 @@ SETTINGS: dict[str, Setting] = {
         "lease",
         timedelta(seconds=30),
         "How long a claim is valid unless its worker renews it. After a worker was killed, retries wait for at most "
-        "this long. In ATOMIC mode, a lease that you set also replaces RENEWAL_CAP.",
+        "this long. In ATOMIC mode, a lease that you set also replaces RENEWAL_CAP as the longest time without a "
+        "query.",
     ),
     "MAX_WAIT": _policy(
         "max_wait",
@@ -217,8 +224,8 @@ SETTINGS: dict[str, Setting] = {
     "STALE_AFTER": Setting(
         timedelta(seconds=20),
         duration(timedelta(milliseconds=1)),
-        "How long a sweeper waits after a lease has expired, before it takes the claim over. For an operation, the "
-        "option stale_after decides.",
+        "How long a sweeper waits after a lease has expired, before it takes the claim over. An operation uses its "
+        "own option stale_after instead.",
     ),
     "DERIVED_KEY_NAMESPACE": Setting(
         None,

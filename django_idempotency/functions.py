@@ -61,18 +61,19 @@ def once(
 ) -> Callable[[Callable[Arguments, Result]], Callable[Arguments, Result]]:
     """Let a function take effect once for each key. A repeated call returns the recorded result.
 
-    Put it directly above ``def`` or ``@operation(...)``, and below the decorator of a task. If the function raises an
-    exception, its writes are rolled back and a later call runs again. An ``async def`` function stays asynchronous.
+    Put ``@once`` directly above ``def`` or ``@operation(...)``, and below the decorator of a task. If the function
+    raises an exception, its writes are rolled back and a later call runs again. An ``async def`` function stays
+    asynchronous.
 
-    :param key: a template with names of parameters, such as ``"invoice-{order}"``, or a callable that gets the
-        arguments by name. A key is any text that is not empty.
+    :param key: the idempotency key of a call. Give a template with names of parameters, such as ``"invoice-{order}"``,
+        or a callable that gets the arguments by name. A key is any text that is not empty.
     :param name: identifies the function in records. The default is its dotted path, or the name of its operation. If
         the name changes, keys that were already used run again. Functions made by a factory each need their own name.
-    :param tenant: whom the key belongs to, if two tenants can have the same key: a template or a callable, as for
-        ``key``.
+    :param tenant: the tenant that owns the key. Set it if two tenants can have the same key. Like ``key``, it is a
+        template or a callable.
     :param fields: these fields of :class:`IdempotencyPolicy`: mode, lease, max_wait, retention, max_response_bytes,
-        body_codec, using and fingerprint. Without a mode, the function joins an open transaction (ATOMIC), and is
-        LEASED otherwise. For an operation, set the fields on ``@operation`` instead.
+        body_codec, using and fingerprint. If you set no mode, a call inside a transaction joins that transaction
+        (ATOMIC mode). Any other call runs in LEASED mode. For an operation, set the fields on ``@operation`` instead.
     :raises PolicyError: an argument is wrong.
     :raises TypeError: what is decorated cannot be protected.
     """

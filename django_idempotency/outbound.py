@@ -34,7 +34,7 @@ def send_request(
     not_executed: Collection[int] = (401, 403, 404, 405, 413, 415, 429),
     **options: Any,
 ) -> Any:
-    """Send a request in the function of a call, and return the response if its status is 2xx.
+    """Send an HTTP request from the function that you pass to ``op.call``. Return the response if it is a 2xx.
 
     Redirects are not followed, because a failure at the second address says nothing about the first. The ``result`` of
     ``Declined`` and ``NotExecuted`` is a dict with ``status_code`` and ``body``. Any other error leaves the outcome

@@ -12,7 +12,7 @@ __all__ = ["KeyRouter"]
 
 
 class KeyRouter:
-    """Sends the queries of a protected view to the database that holds the key of its request.
+    """Sends the queries of a protected view to the database that stores the request's record.
 
     :param labels: apps and models that have a table on each of these databases, such as ``"shop"`` or
         ``"shop.Order"``. Their subclasses follow them, also proxies. Other models, and code without a key, are left to

@@ -34,13 +34,14 @@ def beat_schedule(
 ) -> dict[str, dict[str, Any]]:
     """Return entries for Celery's ``beat_schedule``.
 
-    :param databases: aliases that get tasks of their own, so that a server that hangs does not hold up the others.
-        Name all of IDEMPOTENCY["DATABASES"]. By default, each task goes through all of them.
-    :param sweep_every: the time between sweeps. Like the two other times, it may be a ``crontab``.
-    :param sweep_concurrency: how many tasks may work off the stale claims of one database at once. The default is 4.
-        It is 1 on SQLite, and in a pool of threads or greenlets, where more need thread-safe operations.
-    :param make_partitions_every: None if the database role of the workers may not create tables.
-    :param prune_every: None if the role may not drop tables.
+    :param databases: the aliases of databases. Each gets its own tasks, so that a server that hangs does not delay the
+        others. Name all of IDEMPOTENCY["DATABASES"]. By default, each task handles every database.
+    :param sweep_every: the time between sweeps. Each argument that ends in ``_every`` may be a ``crontab``.
+    :param sweep_concurrency: how many tasks may sweep one database at once. The default is 4, but 1 on SQLite and in a
+        pool of threads or greenlets. In such a pool, raise the number only if your operations are thread-safe.
+    :param make_partitions_every: the time between runs that create partitions. Pass None if the database role of the
+        workers may not create tables.
+    :param prune_every: the time between removals of expired records. Pass None if the role may not drop tables.
     :param options: options of the tasks, such as ``queue="low"``.
     """
     if isinstance(databases, str):

@@ -101,7 +101,7 @@ def is_authenticated(request: Any) -> bool:
 
 
 def name_user(user: Any) -> str | None:
-    """Return a user as scopes name them, such as ``auth.user:5``, or None if the user has no permanent id."""
+    """Return the user's name in a scope, such as ``auth.user:5``. Return None if the user has no permanent id."""
     pk = _read_id(user, "pk")
     if pk is None and not isinstance(user, Model):  # It may have only an id, or inherit the pk of AnonymousUser.
         pk = _read_id(user, "id")
@@ -149,7 +149,7 @@ _KEY_OF_DJANGO = re.compile(r"[a-z0-9]{32}")
 
 
 def by_user_or_session(request: Any) -> str | None:
-    """Return the authenticated user, or else a hash that stands for the session that the client has sent, or None."""
+    """Return the key's owner: the logged-in user, or a guest's session. A guest without a session gives None."""
     if is_authenticated(request):
         return name_user(request.user)
     session = getattr(request, "session", None)
@@ -162,7 +162,7 @@ def by_user_or_session(request: Any) -> str | None:
 
 
 def remember_guest(request: Any) -> None:
-    """Give a visitor a session, by which ``by_user_or_session`` knows them from their next request on."""
+    """Give a guest a session, so that ``by_user_or_session`` recognises the guest in later requests."""
     if by_user_or_session(request) is None:
         request.session.setdefault(_GUEST_ID, uuid4().hex)
 

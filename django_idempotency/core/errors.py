@@ -11,7 +11,7 @@ from .request_outcomes import RequestOutcome
 
 
 class IdempotencyError(Exception):
-    """The base class of all refusals, such as of a key that is in use."""
+    """The base class of the errors by which the package refuses a request, for example because its key is in use."""
 
     status: int
     """400, 409 and 422 are from draft-ietf-httpapi-idempotency-key-header, section 2.7. The others follow RFC 9110."""

@@ -43,8 +43,8 @@ class FingerprintRules:
 
     A field is a path of names with dots, such as ``metadata.sent_at``, and includes everything below it. In a list, the
     path applies to each element: ``items.sent_at``. In a form, a path is the name of a field or file, and
-    ``items.sent_at`` also matches ``items[0][sent_at]``. A missing field is not equal to null. If you include
-    ``card.id``, and a body has a text instead of an object as ``card``, that text is compared.
+    ``items.sent_at`` also matches ``items[0][sent_at]``. A missing field is not equal to null. Suppose that you include
+    ``card.id``. If ``card`` is a text in some body, and not an object, the whole text is compared.
 
     The rules apply to JSON, forms and multipart forms. Any other body is compared as a whole.
 

@@ -56,8 +56,8 @@ class IdempotencyPolicy:
     """How an endpoint handles idempotency keys. A field that is None takes the value of the setting of its name.
 
     :param required: refuse a request without a key (400 missing-key). If False, such a request runs unprotected. In
-        PHASED mode the package generates a key for the request, so that a sweeper can finish its operation, but a
-        client's retry still counts as a new request.
+        PHASED mode the package generates a key for such a request, so that a sweeper can finish its operation. The
+        client does not know that key, so its retry still counts as a new request.
     :param methods: the HTTP methods that need a key.
     :param mode: how the request is divided into transactions: ATOMIC, LEASED or PHASED.
     :param key: ``callable(request)`` that returns the key or None. Set this field if the key is not in the usual
@@ -65,8 +65,9 @@ class IdempotencyPolicy:
     :param scope: ``callable(request)`` that returns the owner of the key as a string. Without it, the authenticated
         user owns the key. If the callable returns None or an empty string, the request is refused.
     :param fingerprint: a :class:`FingerprintRules` that says which parts of a request must be the same in a retry.
-    :param lease: how long a claim is valid unless its worker renews it. A lease that you set, here or in the settings,
-        also replaces RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a query.
+    :param lease: how long a claim is valid unless its worker renews it. If you set a lease, here or in the settings, it
+        has a second effect. It replaces RENEWAL_CAP as the longest time that an ATOMIC transaction may go without a
+        query.
     :param max_wait: in ATOMIC mode, how long a duplicate waits for the first request to commit, before it gets 409. In
         the other modes a duplicate gets 409 at once, unless you set ``duplicates_wait``.
     :param retention: how long a stored response is replayed to retries. This time may not exceed MAX_RETENTION.
@@ -78,9 +79,9 @@ class IdempotencyPolicy:
         returns the alias.
     :param endpoint: the name that records use for the view. Set it so that retries survive a renaming of the view.
     :param body_codec: a :class:`BodyCodec` that transforms stored response bodies, for example to encrypt them.
-    :param refuse_late: refuse (410 too-late) a request that was first sent longer ago than the retention and has no
-        record, instead of running it as new. The client tells the time of its first attempt in the header that
-        FIRST_SENT_HEADER names, or in its key if you set ``trust_uuid7``.
+    :param refuse_late: refuse (410 too-late) a retry whose record may have expired, instead of running it as new. A
+        request is refused if it has no record and its first attempt is older than the retention. The client tells the
+        time of its first attempt in the header that FIRST_SENT_HEADER names, or in its key if you set ``trust_uuid7``.
     :param trust_uuid7: if the key is a UUID of version 7, use its timestamp as the time of the first attempt.
     :param compact: in a generic view of the REST framework, record the id of the object instead of the body. A replay
         shows the object as it is at the time of the replay. Other views, and all views in PHASED mode, record the body.
@@ -88,12 +89,12 @@ class IdempotencyPolicy:
         asynchronous, and ``django_idempotency.signatures`` has such callables. A request with an invalid signature gets
         403 before its key is read, even under OBSERVE_ONLY. With ``verify``, ``methods`` defaults to POST, and all
         other methods get 405.
-    :param allow_anonymous: if a caller is not authenticated and ``scope`` returns no owner, run the request unprotected
-        instead of refusing it (403 anonymous-scope). In PHASED mode the request is still refused, because a retry would
-        call the other system again.
+    :param allow_anonymous: if True, an anonymous request runs unprotected instead of getting 403 anonymous-scope. A
+        request is anonymous if its caller is not authenticated and ``scope`` returns no owner. In PHASED mode the
+        request is still refused, because a retry would call the other system again.
     :param warn_of_secrets: log a warning if a response with a field such as ``token`` is stored in clear text.
-    :param require_uuid: refuse a key that is not a UUID (400 malformed-key). The setting REQUIRE_UUID does not apply to
-        webhooks or to views with their own ``key``, but this field does.
+    :param require_uuid: refuse a key that is not a UUID (400 malformed-key). The setting REQUIRE_UUID skips webhooks
+        and views with their own ``key``. To require a UUID there, set this field.
     :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
         instead of getting 409 at once. The duplicate waits up to five seconds, or up to the ``max_wait`` that its view
         sets. By default, duplicates wait only in a view whose ``key`` is ``from_form``.

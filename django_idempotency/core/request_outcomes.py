@@ -37,7 +37,7 @@ class RequestOutcome(str, Enum):
     """400: the key, or the time of the first attempt, was malformed."""
 
     REFUSED = "refused"
-    """The caller is anonymous, the signature is invalid, or the body cannot be compared with that of a retry."""
+    """The request was refused for an anonymous caller, an invalid signature, or a body that cannot be compared."""
 
     LATE = "late"
     """The request came so late that its record may have expired. ``refuse_late`` decides whether it ran."""
@@ -46,9 +46,9 @@ class RequestOutcome(str, Enum):
     """A retry came in the last quarter of the retention. The retry also counts under its usual outcome."""
 
     UNAVAILABLE = "unavailable"
-    """503: the database of the records did not answer, or any database rolled the view back. If the request
-    also counts as NEW, the view has run. A retry then gets the response, or runs the view again after a rollback.
-    The problem 500 silent-too-long counts here too."""
+    """503: the database of the records did not answer, or any database rolled the view back. If the request also counts
+    as NEW, the view has run. A retry then gets the response if the view's writes were committed, and otherwise runs the
+    view again. A 500 with the problem silent-too-long also counts as UNAVAILABLE."""
 
     OBSERVED = "observed"
     """The request had a key and ran unprotected, because of the setting OBSERVE_ONLY."""

@@ -55,11 +55,11 @@ class Hooks(_Base):
         return read_key(django_request(request), policy.key, request)
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:
-        """Return the principal that the key belongs to. If it is empty, the request is refused."""
+        """Return the name of the caller who owns the key. If that name is empty or None, the request is refused."""
         return (policy.scope or caller_of)(request)
 
     def get_idempotency_fingerprint(self, request: Request, policy: ResolvedPolicy) -> Content:
-        """Return what a retry with the same key must repeat."""
+        """Return the content of the request that is compared. A retry with other content gets 422."""
         return read_view_content(self, request, policy, lambda: by_user(request))
 
     def get_idempotency_error_response(self, error: IdempotencyError) -> HttpResponse:
@@ -68,7 +68,7 @@ class Hooks(_Base):
         return problem_response(error, html=getattr(renderer, "media_type", None) == "text/html")
 
     def idempotent_transaction_began(self, request: Request) -> None:
-        """Repeat what authentication set by ``SET LOCAL``, in each transaction of a LEASED or PHASED request.
+        """Called in each transaction of a LEASED or PHASED request. Repeat your authentication's ``SET LOCAL`` here.
 
         In LEASED mode, the effect has a transaction of its own. In PHASED mode, each phase of an operation has one, and
         this is called in all of them. A sweeper does not call it.

@@ -40,8 +40,9 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--scope",
         required=True,
-        help="a caller, such as 'auth.user:5', for all endpoints; 'auth.user:5/*' for a user with all credentials, if "
-        "the scope is by_credential; or a whole scope, as the subcommand show prints it",
+        help="whose answers to delete. A caller, such as 'auth.user:5', covers all endpoints. If the scope is "
+        "by_credential, 'auth.user:5/*' covers all of that user's credentials. For one endpoint, give the whole "
+        "scope, as the subcommand show prints it",
     )
     reports.add_arguments(parser)
     parser.add_argument("--dry-run", action="store_true", help="only print how many answers would be deleted")

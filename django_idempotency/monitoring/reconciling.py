@@ -41,7 +41,7 @@ _MODULE, _NAME = "reconciliations", "RECONCILIATIONS"
 
 @dataclass(frozen=True, eq=False)
 class Reconciliation:
-    """Declares which rows of a model are duplicates.
+    """Declares which rows of a model ``manage.py idempotency reconcile`` reports as duplicates.
 
     :param model: the model whose rows are compared.
     :param fields: two rows are duplicates if they have the same values in these fields. A row with NULL in one of them

@@ -29,7 +29,7 @@ WITHOUT_CONTENT = frozenset({204, 205, 304})
 
 @dataclass(frozen=True)
 class Answer:
-    """The result of a finished operation. ``data`` is as it was recorded."""
+    """The result of a finished operation. Its attribute ``data`` is the recorded body."""
 
     status: int
     data: Any = field(repr=False)  # Error reports show the variables of each frame.
@@ -88,7 +88,7 @@ def pack_response(
 
 
 class Declined(Exception):
-    """The other system refused for good. Raise it in the function of a call.
+    """The other system refused for good. Raise it in the function that you pass to ``op.call``.
 
     It is recorded, and each later run raises it again, so that the operation takes the same way. Catch it there, and
     finish with a refusal. Otherwise the key needs review.
@@ -109,7 +109,7 @@ class Declined(Exception):
 
 
 class NotExecuted(Exception):
-    """This attempt has certainly had no effect, as after a 429. Raise it in the function of a call.
+    """This attempt has certainly had no effect, as after a 429. Raise it in the function given to ``op.call``.
 
     The call is tried again soon, even if the system takes no keys. An earlier attempt without an answer stays in doubt.
 
@@ -132,7 +132,7 @@ class CallInTransaction(LoggableError, RuntimeError):
 
 
 class MayNotSendAgain(NeedsReview, RuntimeError):
-    """A call may have taken effect, and sending it again could lead to a second effect."""
+    """Raise it in the function given to ``op.call`` if sending again could double the effect. A person then decides."""
 
     hold_cause = Cause.CANNOT_RESEND
 
@@ -147,7 +147,7 @@ def refuse_resend(call: Step, options: CallOptions) -> MayNotSendAgain:
 
 
 class OperationChanged(NeedsReview, RuntimeError):
-    """The record of an operation does not fit the deployed code. The record is held and needs review."""
+    """The record of an operation does not fit the deployed code, as after renaming a step. A person has to decide."""
 
     hold_cause = Cause.CODE_CHANGED
 

@@ -119,15 +119,15 @@ def operation(
     :param resolver: ``callable(record)`` that asks the other system about ``record.progress.open_call`` and returns
         :class:`Happened`, :class:`DidNotHappen` or :class:`Unknown`. A retry or a sweeper calls the resolver, outside
         any transaction.
-    :param void: ``function(op, **parameters)`` that reverses a call whose outcome is unknown, and returns
+    :param void: ``function(op, **parameters)`` that reverses a call whose outcome is unknown. It returns
         ``op.finish(...)``. Give the void's calls new names: reusing the name of the unanswered call sends that request
-        again. The reversal must work even if the original request arrives later than the reversal, as from a suspended
-        worker.
+        again. A suspended worker may still send the original request after the reversal, so the reversal must work in
+        that order too.
     :param call_timeout: the longest time that a call may take. To enforce it, pass ``op.call_timeout`` to your client.
     :param downstream_retention: how long the other system remembers a derived key. After three quarters of that time, a
         call is neither sent again nor reversed.
-    :param stale_after: the time from the end of a lease until a sweeper takes over (default: twice the longest
-        time-out of a call).
+    :param stale_after: the time from the end of a lease until a sweeper takes over. None means twice the longest
+        time-out of a call.
     :param give_up_after: a call whose attempts have all raised :class:`NotExecuted` counts as declined after this time.
     :param systems: every :class:`System` that you pass to ``op.call``. The options above are the defaults for each
         system.

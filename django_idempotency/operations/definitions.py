@@ -38,7 +38,7 @@ class DidNotHappen:
 
 @dataclass(frozen=True)
 class Unknown:
-    """A resolver returns this if the other system cannot tell yet. It is asked again later."""
+    """A resolver returns this if the other system cannot tell yet. The resolver is called again later."""
 
     reason: str = "the other system does not know yet"
 

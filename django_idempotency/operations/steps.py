@@ -93,17 +93,18 @@ class Op:
 
     @property
     def open_call(self) -> Step:
-        """In a ``void``, the call whose unknown outcome has led to the reversal, with its ``name`` and ``key``."""
+        """The call that a ``void`` has to reverse, with its ``name`` and ``key``. Read it only in a ``void``."""
         if not self._compensating:
             raise MisusedOperation("op.open_call is for a void. An operation goes on only when its calls are answered.")
         # If the void has sent that call again, it is the first step of the reversal.
         return next(step for step in self._progress.steps if not step.done or step.compensating)
 
     def patched(self, name: str) -> bool:
-        """Return False in a run that had passed this place before the change ``name`` was deployed, otherwise True.
+        """Return whether this run of the operation should use the new code of the change that you call ``name``.
 
-        Use ``if op.patched(name):`` to add or drop a step while operations are in flight. In a ``void``, the method
-        returns whether the operation that is being reversed took the new branch.
+        Use ``if op.patched(name):`` to add or drop a step while operations are in flight. The result is False only for
+        an operation that had passed this place before you deployed the change. In a ``void``, the method returns
+        whether the operation that is being reversed took the new branch.
         """
         _check_name(name, "patch")
         if name not in self._patches:
@@ -127,9 +128,10 @@ class Op:
     def phase(self, name: str, fn: Callable[[], Any]) -> Any:
         """Run ``fn`` in a transaction that commits together with its result.
 
-        :returns: the result as it is stored. Later runs return it without calling ``fn``.
+        :returns: the stored result. If the operation resumes later, it gets that result without calling ``fn``.
         :raises NotStorable: the result cannot be stored. Nothing is committed.
-        :raises LeaseLost: another attempt owns the record, or the database has lost a phase. Nothing is committed.
+        :raises LeaseLost: another attempt has taken over, or the database has lost an earlier phase. Nothing is
+            committed.
         """
         step = self._begin(name, StepKind.PHASE)
         if step is None:
@@ -166,13 +168,13 @@ class Op:
     def call(self, name: str, fn: Callable[[str], Any], *, system: System | None = None) -> Any:
         """Send a request to another system, outside any transaction.
 
-        :param fn: ``callable(key) -> result``. It sends the derived key with the request. If the answer is definitive,
-            it returns the result or raises :class:`Declined`. If this attempt has certainly had no effect, it raises
-            :class:`NotExecuted`. Any other exception means that the outcome is unknown, and the record is held. If
-            ``fn`` raises :class:`MayNotSendAgain`, the record needs review at once. The function may be asynchronous.
-        :param system: the :class:`System` that is called, if the options of the operation do not describe it.
-        :raises Declined: the other system refused, now or in an earlier run, or executed no attempt within
-            ``give_up_after``.
+        :param fn: your function that gets the derived key, sends it with the request, and returns the result. It may be
+            asynchronous. Raise :class:`Declined` for a final refusal, and :class:`NotExecuted` if this attempt has
+            certainly had no effect. Raise :class:`MayNotSendAgain` if a person must decide, because sending the call
+            again is unsafe. Any other exception means that the outcome is unknown.
+        :param system: the :class:`System` that is called. Without it, the options of ``@operation`` apply.
+        :raises Declined: the other system refused, in this run or an earlier run. A call also counts as declined if all
+            its attempts have raised :class:`NotExecuted` for the time ``give_up_after``.
         :raises OutcomeUnknown: the other system may or may not have acted.
         :raises CallInTransaction: a transaction is open.
         """

@@ -16,12 +16,13 @@ check_duration = duration(minimum=timedelta(milliseconds=1))
 class System:
     """Another system that operations call. An option that you leave out has the value that the operation declares.
 
-    List it in ``@operation(systems=[...])``, and pass it to ``op.call``.
+    List the system in ``@operation(systems=[...])``, and pass it to ``op.call``. The arguments replace the options
+    of ``@operation`` for the calls to this system.
 
     :param name: identifies the system in records. Keep it listed while calls to it are in flight.
     :param takes_keys: replaces ``downstream_takes_keys``.
-    :param resolver: replaces ``resolver``. Pass None if this system cannot be asked. Unlike the resolver of the
-        operation, it is also asked about the calls of a ``void``.
+    :param resolver: replaces ``resolver``. Pass None if this system cannot be asked. A system's resolver is also asked
+        about the calls that a ``void`` makes. The operation's resolver is not.
     :param timeout: replaces ``call_timeout``.
     :param retention: replaces ``downstream_retention``.
     :param give_up_after: replaces ``give_up_after``.

@@ -23,7 +23,7 @@ from .stored_messages import encode_message
 
 
 def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
-    """Send a task at least once if the transaction on the database of the key commits, and never if it rolls back.
+    """Send a task at least once after the transaction on the record's database commits. A rollback drops the task.
 
     :param task: a task of Celery or its signature, or a task of ``django.tasks``. It gets the other arguments.
     :returns: the id that all deliveries share. A task with a parameter ``staged_id`` gets it there.

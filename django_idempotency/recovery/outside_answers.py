@@ -39,15 +39,15 @@ def answer_call(
 ) -> bool:
     """Record the outcome of the open call that was sent with ``derived_key``, and let its operation continue.
 
-    The answer commits with your transaction, and the operation continues in this process after that. If the first
-    attempt is still waiting for the call, that attempt continues instead, with your answer.
+    The answer commits with your transaction. After the commit, the operation continues in this process. But if the
+    request that sent the call is still waiting for a response, that request continues the operation with your answer.
 
     :param outcome: ``Happened(result)``, or ``Happened(result, declined=True)``. The result must have the form that
         the function of the call returns.
     :param using: the database of the record. By default, all of IDEMPOTENCY["DATABASES"] are searched.
     :param only_if: ``callable(record)`` that returns whether the answer belongs to this call. It gets the same record
-        as a resolver. Use it to ignore an event that is older than the call, in case a client has reused an expired
-        key.
+        as a resolver. If a client reuses an expired key, a late event about the old call has the same derived key as
+        the new call. So return False for an event that is older than the call.
     :returns: whether the answer was recorded. Nothing changes if the derived key is unknown, if the call has an answer
         already, or if a ``void`` has begun to reverse the call.
     :raises NotStorable: the result cannot be stored.

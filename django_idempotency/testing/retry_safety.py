@@ -92,24 +92,25 @@ class RetrySafety:
         """Send one request in all the ways in which it can arrive more than once.
 
         :param data: the body: an object that is sent as JSON, or text or bytes that are sent as they are.
-        :param effects: returns a number that one request increases by one, such as ``Charge.objects.count``.
+        :param effects: a callable that returns a number that one request increases by one, such as
+            ``Charge.objects.count``.
         :param user: who sends the request. Use ``headers`` if the endpoint knows its callers by a token.
-        :param sign: for a webhook, ``callable(body, headers)`` that returns the headers of a signature, such as
-            ``StripeSignature(secret).sign``. Each attempt is signed, and one with a wrong signature must be refused.
+        :param sign: signs the requests to a webhook. Give a ``callable(body, headers)`` that returns the headers of a
+            signature, such as ``StripeSignature(secret).sign``. The endpoint must refuse a wrong signature.
         :param format: ``json``, or ``multipart`` for a form.
-        :param outside: returns how often the view has called other systems or queued tasks, as your fakes of them
-            count it. For an operation, count what the other system has done, such as its charges. Mails are always
-            counted.
-        :param sent: returns all calls that your fakes have received, such as ``lambda: charge.call_args_list``. If the
-            database loses a request's commits and the request runs again, it must send equal calls.
+        :param outside: a callable that returns how many calls and tasks your fakes of other systems have received. For
+            an operation, count what the other system has done, such as its charges. Mails are always counted.
+        :param sent: a callable that returns all calls that your fakes have received, such as
+            ``lambda: charge.call_args_list``. If the database loses a request's commits and the request runs again, the
+            second run must send the same calls.
         :param other_data: a body that the endpoint must refuse under the same key. By default, ``data`` with one more
             field. Pass ``data`` itself if the policy compares only the key, such as the id of an event.
         :param other_user: a user who must not get the response. By default, a new one.
         :param other_headers: the ``headers`` of a caller who must not get the response, such as another API key.
-        :param at_once: how many equal requests are sent in parallel. They need connections of their own, which a
-            ``TestCase`` does not have. 1 sends none.
-        :param kill: also send the request to worker processes that are killed on the way, at one failpoint after the
-            other. A worker is a fork of the test's process.
+        :param at_once: how many equal requests are sent in parallel. Each needs its own database connection, which a
+            ``TestCase`` cannot give. Pass 1 to skip the parallel requests.
+        :param kill: if True, also send the request to forks of the test's process, and kill each fork at another
+            failpoint. A failpoint is a named place in this package, such as just after the commit.
         :raises AssertionError: the endpoint is not safe to retry. The message says what happened, and what to change.
         """
         __tracebackhide__ = True

@@ -21,7 +21,7 @@ NOT_STORABLE = re.compile("[\0\ud800-\udfff]")
 
 
 class NotStorable(LoggableError, TypeError):
-    """A value that cannot be stored. The message names its path, and never the value."""
+    """Raised if a value cannot be stored. The message says where the value is, and never shows the value."""
 
     def __init__(self, message: str) -> None:
         super().__init__(visible(message))  # A client may have chosen the names in the path.

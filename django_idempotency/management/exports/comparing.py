@@ -27,15 +27,17 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--against",
         metavar="FILE",
-        help="instead, list the derived keys or references in this file (CSV, or one a line; - for standard input) "
-        "that nothing accounts for, or that it lists more than once",
+        help="instead, compare with another system's export, and list its unknown or repeated values. FILE has "
+        "derived keys or references, as CSV or one a line. Pass - for standard input",
     )
     parser.add_argument(
-        "--column", metavar="NAME", help="that file's column, by heading or number from 1 (default: found by content)"
+        "--column", metavar="NAME", help="the column of FILE, by heading or number from 1 (default: found by content)"
     )
-    parser.add_argument("--step", action="append", metavar="NAME", help="the derived keys' step; may be repeated")
     parser.add_argument(
-        "--field", action="append", metavar="APP.MODEL.FIELD", help="a model field of references; may be repeated"
+        "--step", action="append", metavar="NAME", help="the op.call that sent the derived keys; may be repeated"
+    )
+    parser.add_argument(
+        "--field", action="append", metavar="APP.MODEL.FIELD", help="where you store FILE's values; may be repeated"
     )
 
 
