@@ -8,6 +8,12 @@ DATABASE_TESTS=(
     --ignore=tests/releases/upgrade/test_pickles.py --ignore=tests/integration/testing/test_rehearsal.py
 )
 
+# These start a database or a card processor of their own, whichever database the part has.
+OWN_DATABASE=(
+    --ignore=tests/integration/admin/test_first_page.py --ignore=tests/integration/test_module_attributes.py
+    --ignore=tests/integration/example/test_postgres.py --ignore=tests/integration/example/test_processor.py
+)
+
 # The README's test command, as it stands there.
 part_readme() {
     command=$(grep -m 1 -E '^python3 .* -m pytest$' README.md)
@@ -68,7 +74,8 @@ part_plain() {
 
 part_sqlite() {
     install_project
-    DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" .venv/bin/python -m pytest "$(durations)" "${DATABASE_TESTS[@]}"
+    DATABASE_URL="sqlite:///$scratch/idempotency.sqlite3" \
+        .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
 }
 
 part_mariadb() {
@@ -77,7 +84,7 @@ part_mariadb() {
     install_clusters
     install_galera
     start_mariadb
-    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}"
+    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
     .venv/bin/python -m pytest -q -n0 --tier=thorough tests/acceptance/clusters/test_galera.py
 }
 
@@ -85,12 +92,14 @@ part_mysql() {
     install_project
     install_mysql_driver
     start_mysql 8.4
-    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}"
+    .venv/bin/python -m pytest -n3 "$(durations)" "${DATABASE_TESTS[@]}" "${OWN_DATABASE[@]}"
 }
 
-# The oldest supported Python and packages, with Django 5.2.
+# The oldest supported Python and packages, with Django 5.2. Format 1 runs every migration, so formats 4 to 7 would only
+# repeat a part of that, and `thorough` opens them on PostgreSQL.
 part_oldest() {
     install_project
     install_python 3.10
-    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 "$(durations)" --tier=wide
+    IDEMPOTENCY_POSTGRES=16 tox run -e py310-lowest -- -q -n3 "$(durations)" --tier=wide \
+        -k "not (from_format_4 or from_format_5 or from_format_6 or from_format_7)"
 }

@@ -55,7 +55,7 @@ class OrderViewSet(viewsets.ViewSet):
         order = self.lock_own_order()
         intent = payments.refresh(order)
         if order.status != "open" or order.amount != shown.validated_data["amount"]:
-            return Response({"detail": "This order has changed."}, status=409)
+            return Response({"detail": "This order is not open, or has another amount."}, status=409)
         if payments.can_begin(order):
             if order.amount == 0:
                 payments.book(order, 0)
