@@ -27,7 +27,7 @@ def send_three_times(site):
 
 
 def test_rules_by_status(site):
-    policy = run_recipe("outcomes.md", "by_status").OrderViewSet.idempotency_policy
+    policy = run_recipe("outcomes.md", "by_status={409").OrderViewSet.idempotency_policy
     site.add(viewset(Handling(answers(409), answers(404)), {}, idempotency_policy=policy))
     assert send_three_times(site) == [(409, False), (404, False), (404, True)]
 
