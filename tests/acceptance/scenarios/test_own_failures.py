@@ -14,7 +14,7 @@ import pytest
 import requests
 from django.core.management import call_command
 from django.core.management.base import CommandError
-from django.db import OperationalError
+from django.db import OperationalError, connection
 from django.test import override_settings
 from django.urls import reverse
 
@@ -178,6 +178,11 @@ def test_a_status_that_declined_does_not_list_is_named_with_that_argument(key_pa
     assert "waiting for bank" not in printed("status")
 
 
+def fail_on_our_connection(*_):
+    with connection.wrap_database_errors:  # as around each query
+        raise connection.Database.OperationalError
+
+
 ERRORS = [
     *[
         pytest.param(Mock(side_effect=error), "code_error", id=error.__name__)
@@ -185,7 +190,8 @@ ERRORS = [
     ],
     pytest.param(raising_for(401), "code_error", id="raise_for_status 401"),
     pytest.param(answering(422), "code_error", id="422"),
-    pytest.param(Mock(side_effect=OperationalError), "database", id="our database"),
+    pytest.param(fail_on_our_connection, "database", id="our database"),
+    pytest.param(Mock(side_effect=OperationalError), "no_answer", id="another database"),
     pytest.param(raising_for(503), "no_answer", id="raise_for_status 503"),
     pytest.param(answering(409), "no_answer", id="409"),
     pytest.param(Mock(side_effect=RuntimeError("The payment is pending.")), "no_answer", id="pending"),
