@@ -76,9 +76,11 @@ def _give_up(claim: PhasedClaim, progress: Progress, call: Step) -> Step:
 
 def _leave_in_doubt(claim: PhasedClaim, call: Step, error: Exception) -> Step:
     """:raises OutcomeUnknown: unless an answer has come from outside meanwhile."""
+    # First, because the next transaction makes the connection forget whether the error was its own.
+    unanswered = UnansweredCall(call, error, claim.store.alias)
     if answered := claim.accept_outside_answer(call):
         return answered
-    raise OutcomeUnknown from claim.note_doubt(UnansweredCall(call, error, claim.store.alias))
+    raise OutcomeUnknown from claim.note_doubt(unanswered)
 
 
 def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: Step) -> Step:
