@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Any
+from unittest.mock import patch
 from uuid import uuid4
 
 from celery import current_app
@@ -104,7 +106,7 @@ class Accountant(Visit):
         if payout is None:
             return HttpResponse
         attempt = self.random.randint(1, payout.attempt)
-        function = type(self.shop.app.operations.pay_out._get_current_object()).run
+        function = type(self.shop.app.operations.pay_out).run
         return lambda: run_task(function, payout=str(payout.pk), attempt=attempt)
 
     def deliver_again(self):
@@ -158,8 +160,10 @@ def payout_run(project):
     project.settings.BANK_URL, project.settings.BANK_KEY = f"http://{bank.address}", "secret"
     current_app.tasks.pop("shop.operations.pay_out", None)  # Celery would keep the task of an earlier test.
     project.add("models", models)
-    for name in ("operations", "views", "urls", "jobs"):
-        project.paste(name, project.find_block(GUIDE, f"# shop/{name}.py"))
+    # Celery declares a shared task again in each app that a later test makes, and warns of two with one name.
+    with patch("celery.shared_task", partial(current_app.task, shared=False, lazy=False)):
+        for name in ("operations", "views", "urls", "jobs"):
+            project.paste(name, project.find_block(GUIDE, f"# shop/{name}.py"))
     project.serve(include(project.app.urls), "")
     return PayoutDesk(Processor(bank), app=project.app)
 
