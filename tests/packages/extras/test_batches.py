@@ -134,10 +134,11 @@ def test_only_staff_can_start_read_or_retry_a_run(desk):
 
 
 @pytest.mark.skipif(connection.vendor == "sqlite", reason="A thread sends the tasks, and SQLite has one writer")
-def test_a_run_queues_one_message_for_each_payee(desk, settings):
+def test_a_run_queues_one_message_for_each_payee(desk, settings, monkeypatch):
     count = int(os.environ.get("PAYEES", "3"))
     payees = add_payees(*["good"] * count)
-    settings.CELERY_TASK_ALWAYS_EAGER = False
+    # Not by Django's settings: a value that an earlier test has restored on the app would hide them.
+    monkeypatch.setitem(current_app.conf, "CELERY_TASK_ALWAYS_EAGER", False)
     with current_app.connection_for_read() as broker, broker.SimpleQueue(settings.CELERY_TASK_DEFAULT_QUEUE) as queue:
         queue.clear()
         began = time.monotonic()
