@@ -246,3 +246,18 @@ def no_cursor_that_needs_a_session() -> Iterator[None]:
 
     with patch.object(QuerySet, "iterator", guarded):
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def no_dead_rows_of_earlier_tests() -> Iterator[None]:
+    """The tests share the default database. Until autovacuum comes, W052 would blame one for the rows of the others."""
+    from django_idempotency.storage import inspection
+
+    upkeep = inspection.upkeep
+
+    def read_upkeep(database):
+        found = upkeep(database)
+        return inspection.Upkeep(0, found.vacuumed) if database.alias == "default" else found
+
+    with patch.object(inspection, "upkeep", read_upkeep):
+        yield
