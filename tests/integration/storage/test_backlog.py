@@ -177,7 +177,12 @@ def count_rows_read(keys, act):
 @pytest.fixture(params=["usual", "flat"])
 def own_table(request, settings):
     if SERVER == "mysql" and request.param == "usual":
-        return request.getfixturevalue("keys")
+        keys = request.getfixturevalue("keys")
+        # Until MariaDB has purged the rows that an earlier test deleted, it counts them in its estimate of a range.
+        # It may then read all of a system's paused claims from the index.
+        with connections[keys.alias].cursor() as cursor:
+            cursor.execute("TRUNCATE TABLE idempotency_key")
+        return keys
     lab = request.getfixturevalue("lab")
     if request.param == "flat":
         settings.IDEMPOTENCY = {"DATABASES": lab.aliases[:1], "FLAT_DATABASES": lab.aliases[:1]}
