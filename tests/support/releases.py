@@ -15,6 +15,7 @@ RELEASES = {
     "0.5.0": "39ea996f69d178b752a97fda50aa05604686a0a3",
     "0.6.0": "eac8c6027cd59577aa127624bd9590cbca9b3dee",
     "0.7.0": "8b3a0235399376d221bdfe5b2646a4087b728a53",
+    "0.8.0": "684372d42b3e6529e33bfa8d59d28f2a143f4480",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 

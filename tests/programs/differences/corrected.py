@@ -42,14 +42,5 @@ class Difference:
                 yield name
 
 
-def refuses_after_a_hidden_timeout(difference):
-    action, new = difference.action(difference.number), difference.new
-    starts_operation = bool(action and action.operations)
-    is_refused = new.sent is not None and new.status == 412 and new.calls == difference.before.calls
-    return starts_operation and is_refused and difference.old.status != 412 and any(difference.find_hidden_timeouts())
-
-
-CORRECTED = {
-    "412 for another operation, after an action wrote nothing first and hid a time-out": refuses_after_a_hidden_timeout,
-}
+CORRECTED = {}
 """For each corrected result, its description and a function that recognises its ``Difference``."""

@@ -6,9 +6,4 @@ of a file stands only for an error in importing that file, and then none of its 
 
 from .verdict import Reason
 
-MAY_FAIL: dict[str, tuple[Reason, str]] = {
-    "tests/unit/test_docs.py::test_what_the_pages_take_from_the_code_is_up_to_date": (
-        Reason.CHANGED_WORDING,
-        "It compares the package's page of problems, word for word, with the one that the release's docs would give.",
-    ),
-}
+MAY_FAIL: dict[str, tuple[Reason, str]] = {}
