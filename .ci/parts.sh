@@ -37,7 +37,7 @@ part_other_packages() {
     tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
-# The latest release's default tier and the tests of its example, unchanged, on today's package.
+# The latest release's tier `wide` and the tests of its example, unchanged, on today's package.
 part_released_example() {
     install_project
     IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.released_example -q

@@ -18,14 +18,28 @@ from .verdict import Run, judge, read_run
 
 PACKAGE = "django_idempotency"
 
-# The release's own options choose the tier and the number of processes, as for the command in its README.
-DEFAULT_TIER: list[str] = []
+# These test the repository of the release, and not what a project does with the package.
+REPOSITORY_TESTS = [
+    "tests/releases/upgrade",
+    "tests/unit/test_architecture.py",
+    "tests/unit/test_ci.py",
+    "tests/unit/test_first_pages.py",
+    "tests/unit/test_links_to_settings.py",
+    "tests/unit/test_links_to_the_manual.py",
+    "tests/unit/test_protections.py",
+    "tests/unit/test_release.py",
+    "tests/unit/test_released_verdict.py",
+]
+
+EXAMPLE_TESTS = ["tests/integration/example", "tests/acceptance/crash/test_promise.py"]
+
+# The tier `wide` also has the admin, the commands and the checks. Three processes share two cores, as in CI.
+WIDE_TIER = ["-n3", "--tier=wide", *(f"--ignore={path}" for path in REPOSITORY_TESTS + EXAMPLE_TESTS)]
 
 EXAMPLE = [
     "-n0",
     "--tier=full",
-    "tests/integration/example",
-    "tests/acceptance/crash/test_promise.py",
+    *EXAMPLE_TESTS,
     # These test the example's PostgreSQL and its card processor, which do not use the package.
     "--ignore=tests/integration/example/test_postgres.py",
     "--ignore=tests/integration/example/test_processor.py",
@@ -66,7 +80,7 @@ def main() -> int:
         environment = os.environ | {"PYTHONPATH": str(project)}
         check_imports(project, environment)
         print(f"The example project and the tests of {LATEST_RELEASE[:8]}, on {ROOT / PACKAGE}", flush=True)
-        runs = [run_tests(selection, project, environment) for selection in (DEFAULT_TIER, EXAMPLE)]
+        runs = [run_tests(selection, project, environment) for selection in (WIDE_TIER, EXAMPLE)]
     is_compatible, lines = judge(runs, MAY_FAIL)
     print("", *lines, sep="\n")
     return 0 if is_compatible else 1
