@@ -40,6 +40,7 @@ from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
 from .special_cases.tenants import warn_if_tenants_share_keys
+from .special_cases.undone_writes import ViewWrites
 
 logger = logging.getLogger("django_idempotency")
 
@@ -66,7 +67,9 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     del keyed  # It may hold a large body.
 
     # Run.
+    writes = ViewWrites(claim)
     response = yield
+    writes.stop()
     hit_failpoint("after_effect")
 
     # Record.
@@ -78,6 +81,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     # Seal or release, and commit.
     adapter.claim = None  # If finish() fails, it rolls back by itself.
     operation_response = claim.finish(result)
+    writes.warn_if_undone(result, plan.endpoint)
     if adapter.session:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:

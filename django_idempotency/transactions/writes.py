@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
@@ -13,9 +14,16 @@ from ..core.contexts import contextmanager
 from ..internals.django import db
 
 _WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
-_WRITTEN_TABLE = re.compile(
-    r"\s*(?:/\*.*?\*/\s*)?(?:INSERT (?:OR IGNORE |IGNORE )?INTO|UPDATE|DELETE FROM) [`\"]?(\w+)", re.DOTALL
+
+WRITTEN_TABLE = re.compile(
+    r"""
+    \s* (/\*.*?\*/ \s*)?
+    ( (?P<insert>INSERT) \s+ (OR \s+)? (IGNORE \s+)? INTO | UPDATE | (?P<delete>DELETE) \s+ FROM )
+    \s+ [`"]? (?P<table>\w+)
+    """,
+    re.IGNORECASE | re.DOTALL | re.VERBOSE,
 )
+"""It knows only the usual statements, so use it only to warn."""
 
 
 def is_write(sql: object) -> bool:
@@ -23,9 +31,22 @@ def is_write(sql: object) -> bool:
 
 
 def find_written_table(sql: object) -> str | None:
-    """This knows only the usual statements of the ORM, so use it only to warn."""
-    written = _WRITTEN_TABLE.match(str(sql))
-    return written[1] if written else None
+    written = WRITTEN_TABLE.match(str(sql))
+    return written["table"] if written else None
+
+
+def select_project_tables(tables: set[str]) -> list[str]:
+    """Return those that belong to a model, which leaves out the database cache, but not to sessions or this package."""
+    if not tables:
+        return []
+    selected = set()
+    for model in apps.get_models(include_auto_created=True):
+        meta = model._meta  # noqa: SLF001 - documented
+        # Not by the base class of sessions, from which the models of some engines do not inherit.
+        is_bookkeeping = meta.app_label == "django_idempotency" or meta.pk.name == "session_key"
+        if meta.db_table in tables and not is_bookkeeping:
+            selected.add(meta.db_table)
+    return sorted(selected)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from ...claims.transactional import TransactionalClaim
 from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
 from ...transactions.writes import is_write
+from .undone_writes import repeated_after_rollback
 
 logger = logging.getLogger("django_idempotency")
 
@@ -35,7 +36,7 @@ def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **argument
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
     aliases = [block.connection.alias for block in claim.transactions.blocks.values()]
-    with _watch_writes(aliases) as written:
+    with _watch_writes(aliases) as written, repeated_after_rollback():
         try:
             return receiver(**arguments)
         finally:  # It may count the failure and then raise, to refuse a caller who is locked out.

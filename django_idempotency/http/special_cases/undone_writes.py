@@ -1,0 +1,156 @@
+"""Warn of a view that writes, and then returns a response for which its key rolls those writes back.
+
+Without a key the writes stay, so the response may tell the client of rows that do not exist.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any
+
+from django.db import Error as DatabaseFailure
+
+from ...claims.claim import Claim, HandlerResult
+from ...claims.transactional import TransactionalClaim
+from ...core.contexts import contextmanager
+from ...core.request_outcomes import RequestOutcome
+from ...internals.django import db
+from ...notices import log_once
+from ...transactions.writes import WRITTEN_TABLE, select_project_tables
+
+_SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK TO )?SAVEPOINT (?P<name>\S+)")
+
+_WARNING = "%s has returned a response for which its key rolled the view's writes back. Without a key, they stay."
+_FACTS = "The response counts as {status}, and the view had written to {tables}."
+
+_AFTER_REFUSAL = (
+    "If they are meant to stay, set outcomes=OutcomeRules(by_status={{{status}: Decision.SEAL}}) in its policy. Each "
+    "retry then gets that response, and a corrected request needs a new key."
+)
+_AFTER_SERVER_ERROR = (
+    "Only if it is the same without a key, and no retry may run the view again, keep them by "
+    "outcomes=OutcomeRules(by_status={{{status}: Decision.SEAL}})."
+)
+_AFTER_BROKEN_TRANSACTION = (
+    "A failed query has broken its transaction. If they are meant to stay, put that query into "
+    "`with transaction.atomic():`, and catch its error outside that block."
+)
+_AFTER_DATABASE_ERROR = (
+    "A query has failed for a reason that may pass, so a retry runs the view again. If they must stay even then, write "
+    "them in a middleware."
+)
+
+_are_repeated: ContextVar[bool] = ContextVar("idempotency_writes_are_repeated", default=False)
+
+
+@contextmanager
+def repeated_after_rollback() -> Iterator[None]:
+    """Do not warn of the writes in this block, because this package makes them again after a rollback."""
+    token = _are_repeated.set(True)
+    try:
+        yield
+    finally:
+        _are_repeated.reset(token)
+
+
+class _ChangedTables(db.TransparentWrapper):
+    """An execute wrapper that follows which tables the view has changed on one connection. It sends no query."""
+
+    has_failed = False
+    """Whether a statement has failed, and the view has not rolled back to a savepoint since."""
+
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+        self.tables: dict[str, bool] = {}
+        """For each changed table, whether the view has inserted into it."""
+        self._at_savepoint: dict[str, dict[str, bool]] = {}
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        try:
+            result = execute(sql, params, many, context)
+        except DatabaseFailure:
+            self.has_failed = True
+            raise
+        text = str(sql)
+        if write := WRITTEN_TABLE.match(text):
+            self._note_write(write, context["cursor"].rowcount)
+        elif savepoint := _SAVEPOINT.match(text):
+            self._note_savepoint(savepoint)
+        return result
+
+    def _note_write(self, write: re.Match[str], rowcount: int) -> None:
+        is_insert = write["insert"] is not None
+        # SQLite counts the rows of a statement with RETURNING only when they are read.
+        has_changed_rows = rowcount > 0 or (is_insert and self.connection.vendor == "sqlite" and _returns_rows(write))
+        if not has_changed_rows or _are_repeated.get():
+            return
+        table = write["table"]
+        has_inserted = self.tables.get(table, False)
+        if write["delete"] and has_inserted:
+            del self.tables[table]  # The view may have removed its own rows again.
+        else:
+            self.tables[table] = has_inserted or is_insert
+
+    def _note_savepoint(self, savepoint: re.Match[str]) -> None:
+        if savepoint["rollback"]:
+            self.tables = dict(self._at_savepoint.get(savepoint["name"], {}))
+            self.has_failed = False
+        else:
+            self._at_savepoint[savepoint["name"]] = dict(self.tables)
+
+
+def _returns_rows(insert: re.Match[str]) -> bool:
+    may_skip_rows = " OR IGNORE " in insert[0].upper() or " DO NOTHING" in insert.string.upper()
+    return " RETURNING " in insert.string.upper() and not may_skip_rows
+
+
+class ViewWrites:
+    """Watches the transactions of a claim while its view runs. In PHASED mode, a response rolls nothing back."""
+
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
+        self._watchers: list[_ChangedTables] = []
+        if isinstance(claim, TransactionalClaim):
+            for block in claim.transactions.blocks.values():
+                watcher = _ChangedTables(block.connection)
+                self._watchers.append(watcher)
+                # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
+                db.wrappers_of(block.connection).insert(0, watcher)
+        self._active = self._watchers.copy()
+        claim.after_end.append(self.stop)  # for a view that raises
+
+    def stop(self) -> None:
+        while self._active:
+            watcher = self._active.pop()
+            db.wrappers_of(watcher.connection).remove(watcher)
+
+    def warn_if_undone(self, result: HandlerResult, endpoint: str) -> None:
+        """Call this after the claim has ended, because a log handler could break the transaction."""
+        advice = self._find_advice(result)
+        if advice is None:
+            return
+        tables = select_project_tables({table for watcher in self._watchers for table in watcher.tables})
+        if tables:
+            details = f"{_FACTS} {advice}".format(status=result.status, tables=", ".join(tables))
+            # Not warn_once(): the rehearsal finds undone writes by itself, and would list them twice.
+            log_once(_WARNING, endpoint, example=details)
+
+    def _find_advice(self, result: HandlerResult) -> str | None:
+        """Return None unless the key has rolled back what would have stayed without it."""
+        claim = self._claim
+        if result.exception is not None:
+            return None
+        if claim.health.marked_for_rollback:
+            return _AFTER_BROKEN_TRANSACTION if self._is_broken_only_with_key() else None
+        if claim.ended is not RequestOutcome.RELEASED:
+            return None
+        if claim.health.had_operational_error:
+            return _AFTER_DATABASE_ERROR
+        return _AFTER_SERVER_ERROR if result.status >= 500 else _AFTER_REFUSAL
+
+    def _is_broken_only_with_key(self) -> bool:
+        """Otherwise the view has called ``set_rollback()``, or ATOMIC_REQUESTS rolls back without a key too."""
+        failed = [watcher.connection for watcher in self._watchers if watcher.has_failed]
+        return any(not connection.settings_dict["ATOMIC_REQUESTS"] for connection in failed)
