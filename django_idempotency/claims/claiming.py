@@ -18,9 +18,29 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
 
 from ..conf import current
+from ..core.canonical import parse_exactly
 from ..core.contexts import contextmanager
-from ..core.errors import Held, IdempotencyError, InProgress, KeyReused, StoreUnavailable, TooLate, without_arguments
-from ..core.fingerprint import KEYED_SCHEME, SCHEME, SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES, Content, fingerprint
+from ..core.errors import (
+    Held,
+    IdempotencyError,
+    InProgress,
+    StoreUnavailable,
+    TooLate,
+    build_key_reused,
+    without_arguments,
+)
+from ..core.fingerprint import (
+    KEYED_SCHEME,
+    SCHEME,
+    SCHEME_OF_FORMAT_1,
+    SCHEME_OF_TOMBSTONES,
+    Content,
+    FingerprintRules,
+    JsonBody,
+    MultipartBody,
+    OpaqueBody,
+    fingerprint,
+)
 from ..core.headers import PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -405,7 +425,28 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     if scheme == KEYED_SCHEME:
         digests = map(require_key(record.fingerprint).key_fingerprint, digests)
     if record.fingerprint not in digests:
-        raise KeyReused.while_unfinished() if record.response is None else KeyReused()
+        exact_part = _name_exact_part(request, attempt.policy.fingerprint)
+        raise build_key_reused(is_unfinished=record.response is None, exact_part=exact_part)
+
+
+def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | None:
+    """Return what is compared of the request by its bytes, in words for the client."""
+    if request.origin is None:
+        return None  # A function has arguments, and no body.
+    body = request.content.body
+    if isinstance(body, OpaqueBody) or (isinstance(body, JsonBody) and not _is_valid_json(body)):
+        return "This body"
+    if isinstance(body, MultipartBody) and any(rules.counts(file.field) for file in body.files):
+        return "Each file in this body"
+    return None
+
+
+def _is_valid_json(body: JsonBody) -> bool:
+    try:
+        parse_exactly(body.raw)
+    except ValueError:
+        return False
+    return True
 
 
 def _contents_of(request: KeyedRequest) -> Iterator[Content]:

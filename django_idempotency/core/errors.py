@@ -224,6 +224,19 @@ class KeyReused(IdempotencyError):
         return self.detail if self.is_unfinished else self.title
 
 
+def build_key_reused(*, is_unfinished: bool, exact_part: str | None) -> KeyReused:
+    """:param exact_part: what is compared by its bytes. A client may have encoded it again, and mean a retry."""
+    error = KeyReused.while_unfinished() if is_unfinished else KeyReused()
+    if exact_part is None:
+        return error
+    rule = f"{exact_part} is compared byte for byte, so a retry must send the same bytes, with the same key."
+    if is_unfinished:
+        error.detail = f"{error.detail} {rule}"
+    else:
+        error.detail = f"The first request with this key had other content. {rule} Only a new intent needs another key."
+    return error
+
+
 class BrokenTransaction(IdempotencyError):
     """The view returned a response, and its transaction could no longer commit."""
 

@@ -21,6 +21,7 @@ MAX_FIELD_LENGTH = 2048
 # Most vendors document keys without quotes: visible ASCII characters (VCHAR, RFC 5234, appendix B.1), except
 # those with a meaning in structured fields: quote, backslash, comma and semicolon.
 BARE_KEY = re.compile(r"[!#-+\--:<-\[\]-~]+")
+_NEED_QUOTES = {" ": "a space", ";": "a semicolon", "\\": "a backslash", '"': "a double quote"}
 _PRINTABLE_ASCII = re.compile(r"[ -~]*")
 
 # What JavaScript, Python, Java, Go, C, Swift and C# print for a value that is missing, or that is not the key itself.
@@ -101,6 +102,9 @@ def _parse_quoted(value: str) -> str:
     # quotes, a comma is allowed, and the value was parsed above.
     if "," in value:
         raise _build_error("it was sent more than once, or has a comma outside double quotes")
+    for character, name in _NEED_QUOTES.items():
+        if character in value and not value.startswith('"'):
+            raise _build_error(f"it has {name}, so it must be sent as a String in double quotes (RFC 9651)")
     raise _build_error("it is neither a String in double quotes (RFC 9651) nor a plain key without quotes")
 
 

@@ -47,6 +47,7 @@ from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .special_cases.deliveries import as_delivery
 from .special_cases.guests import find_former_principal
 from .special_cases.missed_fields import warn_if_field_is_missed
+from .special_cases.unread_headers import warn_if_header_is_unread
 from .special_cases.verification import require_signature
 
 logger = logging.getLogger("django_idempotency")
@@ -104,6 +105,8 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
             report(outcome, plan.endpoint)
         raise
     bookmark.restore()
+    if found is RequestOutcome.MISSING_KEY and plan.policy.key is None:
+        warn_if_header_is_unread(plan.endpoint, reader.request)
     if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
         return found
     # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.

@@ -91,6 +91,22 @@ def test_anything_else_is_refused_with_its_reason_and_the_rule(subtests):
             assert "1 to 255 printable ASCII characters" in caught.value.reason
 
 
+@pytest.mark.parametrize(
+    ("key", "name"),
+    [("order 1", "a space"), ("order;1", "a semicolon"), ("order\\1", "a backslash"), ('order"1', "a double quote")],
+)
+def test_a_key_that_needs_quotes_is_told_for_which_character(key, name):
+    with pytest.raises(MalformedKey, match=f"it has {name}, .* in double quotes"):
+        parse_key(key)
+    assert parse_key(quoted(key)) == key
+
+
+def test_a_space_in_broken_quotes_is_not_blamed():
+    with pytest.raises(MalformedKey) as caught:
+        parse_key('"order 1')
+    assert "space" not in caught.value.reason
+
+
 @pytest.mark.parametrize("form", [str, quoted])
 def test_the_limit_is_on_the_key_and_not_on_its_spelling(form):
     longest = "k" * MAX_KEY_LENGTH
