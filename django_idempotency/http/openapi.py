@@ -44,6 +44,19 @@ _RETRY_AFTER = {
 }
 
 
+class _UnknownBody(dict[str, Any]):
+    """A media type without a schema, so that a generated client does not parse the body.
+
+    Even the empty schema makes openapi-python-client expect JSON. Hooks of projects read ``["schema"]`` of each media
+    type, so they get the empty one.
+    """
+
+    def __missing__(self, name: str) -> dict[str, Any]:
+        if name == "schema":
+            return {}
+        raise KeyError(name)
+
+
 def with_contract(
     operation: dict[str, Any], policy: ResolvedPolicy, problem: dict[str, Any], status_type: Callable[[int], Any] = str
 ) -> dict[str, Any]:
@@ -59,25 +72,21 @@ def with_contract(
     if policy.key is None and all(each.get("name", "").lower() != current().HEADER.lower() for each in parameters):
         parameters.append(_describe_key(policy))
     responses = operation.setdefault("responses", {})
-    described = {str(status): response for status, response in responses.items()}
-    for name, response in described.items():
-        if name.isdigit() and "$ref" not in response and policy.outcomes.decision(int(name)) is Decision.SEAL:
+    for name, response in responses.items():
+        if str(name).isdigit() and "$ref" not in response and policy.outcomes.decision(int(name)) is Decision.SEAL:
             response.setdefault("headers", {}).setdefault("Idempotent-Replayed", _REPLAYED)
     for status, refusals in _find_refusals(policy).items():
-        # An exact status hides "4XX" and "default", so copy the content that the project has described there.
-        general = responses.get(f"{status // 100}XX") or responses.get("default") or {}
-        inherited = {"content": _copy(general["content"])} if "content" in general else {}
-        response = described.get(str(status)) or responses.setdefault(status_type(status), inherited)
+        response = _add_status(responses, status_type(status))
         if "$ref" in response:  # OpenAPI allows nothing beside it.
             continue
-        if "content" not in response and (response or status in (400, 422)):
-            # The endpoint may send this status too, with a body that the project has not described. This type comes
-            # first, because generated clients ask for the first one, and no renderer offers problem documents.
-            response["content"] = {"application/json": {"schema": {}}}
+        if not response.get("content"):
+            # The view or a proxy may send this status too, with any body. This type comes first, because generated
+            # clients ask for the first one and parse by it, and no renderer offers problem documents.
+            response["content"] = {"application/json": _UnknownBody()}
         response["description"] = response.get("description") or "\n".join(
             f"- `{each.slug}`: {each.title}." for each in refusals
         )
-        response.setdefault("content", {}).setdefault("application/problem+json", {"schema": problem})
+        response["content"].setdefault("application/problem+json", {"schema": problem})
         if status in (409, 503):
             response.setdefault("headers", {}).setdefault("Retry-After", _RETRY_AFTER)
     return {name: _copy(part) for name, part in operation.items()}  # A hook of the project may change what was added.
@@ -92,17 +101,36 @@ def with_preconditions(
     responses = operation.setdefault("responses", {})
     if is_action or method in ("PUT", "PATCH", "DELETE"):
         _add_header(operation, "If-Match", "The ETag of the version to change.", required=required and not creates)
-        responses.setdefault("412", {"description": "The precondition does not hold. Nothing was changed."})
+        _add_status(responses, "412", description="The precondition does not hold. Nothing was changed.")
         if required:
-            responses.setdefault("428", {"description": "The request has no precondition. Nothing was changed."})
+            _add_status(responses, "428", description="The request has no precondition. Nothing was changed.")
     if creates:
         _add_header(operation, "If-None-Match", "`*` creates the object under the id in the URL.", required=False)
-        responses.setdefault("201", _copy(responses.get("200", {"description": ""})))
+        if "200" in responses:
+            responses.setdefault("201", _copy(responses["200"]))
+        else:
+            _add_status(responses, "201", description="")
     for status, response in responses.items():
         if str(status) in ("200", "201") and "$ref" not in response:
             tag = {"description": "The version of the object, for If-Match.", "schema": {"type": "string"}}
             response.setdefault("headers", {}).setdefault("ETag", tag)
     return operation
+
+
+def _add_status(responses: dict[Any, Any], status: int | str, **fields: str) -> dict[str, Any]:
+    """Return the response with this status. If the project has not described it, add one with these fields."""
+    described: dict[str, dict[str, Any]] = {str(name): response for name, response in responses.items()}
+    if str(status) in described:
+        return described[str(status)]
+    # An exact status hides "4XX" and "default", so copy the body that the project has described there.
+    general = described.get(f"{int(status) // 100}XX") or described.get("default") or {}
+    response: dict[str, Any] = dict(fields)
+    if "$ref" in general:
+        response = _copy(general)
+    elif "content" in general:
+        response["content"] = _copy(general["content"])
+    responses[status] = response
+    return response
 
 
 def _add_header(operation: dict[str, Any], name: str, description: str, *, required: bool) -> None:
@@ -116,6 +144,8 @@ def _add_header(operation: dict[str, Any], name: str, description: str, *, requi
 
 def _copy(part: Any) -> Any:
     """Copy each dictionary and list. ``deepcopy`` fails on other values of a schema, such as ``dict.keys()``."""
+    if isinstance(part, _UnknownBody):
+        return _UnknownBody(part)
     if isinstance(part, Mapping):
         return {name: _copy(value) for name, value in part.items()}
     if isinstance(part, list):

@@ -16,6 +16,7 @@ from drf_spectacular.drainage import GENERATOR_STATS
 from drf_spectacular.extensions import OpenApiViewExtension
 from drf_spectacular.generators import SchemaGenerator
 from drf_spectacular.openapi import AutoSchema
+from drf_spectacular.settings import spectacular_settings
 from drf_spectacular.utils import OpenApiResponse, extend_schema, extend_schema_view
 from drf_spectacular.validation import validate_schema
 from ninja import Field, Header, NinjaAPI, Router, Schema
@@ -27,7 +28,7 @@ from rest_framework.viewsets import ViewSet
 from django_idempotency import FingerprintRules, IdempotencyPolicy
 from django_idempotency.conf import current
 from django_idempotency.drf import IdempotencyMixin, idempotent
-from django_idempotency.http.openapi import with_contract
+from django_idempotency.http.openapi import with_contract, with_preconditions
 from django_idempotency.ninja import idempotent as idempotent_operation
 from django_idempotency.urls import protect
 
@@ -261,10 +262,31 @@ def test_a_description_that_operations_share_is_not_changed(generate):
 
 
 def test_a_generated_client_asks_for_a_type_that_the_view_can_render(generate):
-    """It takes the first one. Hooks of the project expect a schema in each."""
+    """It takes the first one."""
     bare = extend_schema(responses={204: None, 400: OpenApiResponse(description="It has been shipped.")})
     responses = generate(lambda: view(post=bare(handle())).as_view())["post"]["responses"]
-    assert next(iter(responses["400"]["content"].items())) == ("application/json", {"schema": {}})
+    assert next(iter(responses["400"]["content"].items())) == ("application/json", {})
+
+
+def test_a_hook_of_the_project_can_read_the_schema_of_each_media_type(generate, monkeypatch):
+    found = []
+
+    def hook(result, **kwargs):
+        content = result["paths"]["/orders/"]["post"]["responses"]["409"]["content"]
+        found.extend(each["schema"] for each in content.values())
+        return result
+
+    monkeypatch.setattr(spectacular_settings, "POSTPROCESSING_HOOKS", [hook])
+    responses = generate(PROTECTED["as it is"])["post"]["responses"]
+    assert found == [{}, {"$ref": "#/components/schemas/IdempotencyProblem"}]
+    assert responses["409"]["content"]["application/json"] == {}
+
+
+def test_added_statuses_keep_the_reference_that_the_project_gives_for_their_range():
+    error = {"$ref": "#/components/responses/Error"}
+    operation = with_preconditions({"responses": {"4XX": error}}, "PATCH", required=True, creates=False)
+    responses = with_contract(operation, current().resolve(IdempotencyPolicy()), {})["responses"]
+    assert [responses[status] for status in ("409", "412", "428")] == [error] * 3
 
 
 @pytest.mark.parametrize(
