@@ -36,10 +36,13 @@ class ViewReader(FrameworkAdapter):
     _shared_body: SharedBody | None = None
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
-        if getattr(self._view.get_idempotency_key, "__func__", None) is Hooks.get_idempotency_key:
+        if not self.has_key_hook():
             return read_key(django_request(self.view_request), policy.key, self.view_request)
         key = self._view.get_idempotency_key(self.view_request, policy)
         return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
+
+    def has_key_hook(self) -> bool:
+        return getattr(self._view.get_idempotency_key, "__func__", None) is not Hooks.get_idempotency_key
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return self._view.get_idempotency_scope(self.view_request, policy)

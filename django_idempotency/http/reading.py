@@ -67,6 +67,10 @@ class Reader:
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         return read_key(self.request, policy.key, self.view_request)
 
+    def has_key_hook(self) -> bool:
+        """Return whether a method of the project reads the key, whatever the key of the policy is."""
+        return False
+
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
 
@@ -105,7 +109,7 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
             report(outcome, plan.endpoint)
         raise
     bookmark.restore()
-    if found is RequestOutcome.MISSING_KEY and plan.policy.key is None:
+    if found is RequestOutcome.MISSING_KEY and plan.policy.key is None and not reader.has_key_hook():
         warn_if_header_is_unread(plan.endpoint, reader.request)
     if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
         return found

@@ -83,6 +83,15 @@ def test_no_warning_of_another_header_if_no_key_is_lost_in_silence(site, case, w
             assert "ignores" not in caplog.text
 
 
+def test_no_warning_of_another_header_if_a_method_of_the_view_reads_the_key(site, caplog):
+    def get_idempotency_key(self, request, policy=None):
+        return request.query_params.get("key")
+
+    site.add(viewset(Handling(answers()), {"required": False}, get_idempotency_key=get_idempotency_key))
+    assert site.send(None, headers=OTHER).status_code == 201
+    assert warnings_in(caplog) == []
+
+
 def test_the_recipe_for_both_headers_finds_the_records_from_before_it(site):
     site.add(viewset(Handling(answers()), {}))
     first = site.send("a-key")
