@@ -63,6 +63,7 @@ class _ChangedTables(db.TransparentWrapper):
 
     def __init__(self, connection: Any) -> None:
         self.connection = connection
+        self.wrappers = db.wrappers_of(connection)
         self.tables: dict[str, bool] = {}
         """For each changed table, whether the view has inserted into it."""
         self._at_savepoint: dict[str, dict[str, bool]] = {}
@@ -75,7 +76,8 @@ class _ChangedTables(db.TransparentWrapper):
             raise
         text = str(sql)
         if write := WRITTEN_TABLE.match(text):
-            self._note_write(write, context["cursor"].rowcount)
+            # From the driver's cursor, because the look-up through Django's wrapper is slow.
+            self._note_write(write, context["cursor"].cursor.rowcount)
         elif savepoint := _SAVEPOINT.match(text):
             self._note_savepoint(savepoint)
         return result
@@ -117,14 +119,13 @@ class ViewWrites:
                 watcher = _ChangedTables(block.connection)
                 self._watchers.append(watcher)
                 # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
-                db.wrappers_of(block.connection).insert(0, watcher)
-        self._active = self._watchers.copy()
+                watcher.wrappers.insert(0, watcher)
         claim.after_end.append(self.stop)  # for a view that raises
 
     def stop(self) -> None:
-        while self._active:
-            watcher = self._active.pop()
-            db.wrappers_of(watcher.connection).remove(watcher)
+        for watcher in self._watchers:
+            if watcher in watcher.wrappers:
+                watcher.wrappers.remove(watcher)
 
     def warn_if_undone(self, result: HandlerResult, endpoint: str) -> None:
         """Call this after the claim has ended, because a log handler could break the transaction."""

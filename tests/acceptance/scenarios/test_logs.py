@@ -44,7 +44,7 @@ def lines(caplog):
 def assert_about_nobody(lines):
     for line in lines:
         # Where there is no record, the operation is named: it is the project's, and a name of views here.
-        line = re.sub(r"^INFO A request to tests\.acceptance\.scenarios\.\S+:POST is", "", line)  # noqa: PLW2901
+        line = re.sub(r"^(INFO A request to|WARNING) tests\.acceptance\.\S+:POST ", "", line)  # noqa: PLW2901
         for personal in (KEY, "4111-1111", "ann", "auth.user", "things", "Things", "127.0.0.1"):
             assert personal not in line, line
 
@@ -67,7 +67,7 @@ def test_a_release_says_so(site, lines):
     site.add(viewset(Handling(answers(400), answers(500), answers()), {}))
     for _ in range(2):
         site.send(KEY, BODY)
-        (released,) = lines()
+        (released,) = (line for line in lines() if "rolled the view's writes back" not in line)
         assert re.fullmatch(r"INFO [0-9a-f-]{36} is released\.", released)
 
 

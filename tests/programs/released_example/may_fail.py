@@ -6,4 +6,13 @@ of a file stands only for an error in importing that file, and then none of its 
 
 from .verdict import Reason
 
-MAY_FAIL: dict[str, tuple[Reason, str]] = {}
+MAY_FAIL: dict[str, tuple[Reason, str]] = {
+    "tests/acceptance/scenarios/test_logs.py::test_a_release_says_so": (
+        Reason.CORRECTED_RESULT,
+        "Its view writes and returns 400, and it expects the log to be silent about the lost write.",
+    ),
+    "tests/acceptance/scenarios/test_logs.py::test_nobody_is_spoken_of": (
+        Reason.CORRECTED_RESULT,
+        "Its view writes and returns 400, and it allows no warning that names the view.",
+    ),
+}
