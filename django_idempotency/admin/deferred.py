@@ -1,11 +1,8 @@
 """What the pages need beyond their registration. It is imported by the first page that somebody opens.
 
 Methods import from this module, and not from those that it names. A second thread then waits here until all are loaded.
-If two threads entered a package such as ``operations`` by different modules, Python could raise a deadlock error.
 """
 
-# Whole packages first, since a view in another thread may be importing one of them.
-from .. import operations, outbox, recovery  # noqa: F401
 from ..operations.hold_reasons import describe
 from ..outbox.staged_tasks import measure_backlog, select_unsent
 from ..recovery.decisions import Refusal, Refused

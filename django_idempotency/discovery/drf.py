@@ -11,9 +11,9 @@ from rest_framework.views import APIView
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
+from ..drf import IdempotencyMixin
 from ..drf.api_keys import checks_api_key
 from ..drf.hooks import overrides
-from ..drf.mixin import IdempotencyMixin
 from ..drf.policies import Mark, find_called, find_marks, mark_of
 from ..http.layers import dotted_path, layers_of, own_attribute
 from ..http.validation import find_access_decorator, find_inherited, mentions

@@ -1,13 +1,8 @@
 """Operations: phases and calls to other systems that can go on after a kill at any point."""
 
-from ..core.values.documents import NotStorable
-from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, NotExecuted, OperationChanged
-from .declare import Operation, operation
-from .definitions import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
-from .derivation import derive_key
-from .hold_reasons import MisusedOperation
-from .steps import Op
-from .systems import System
+from typing import TYPE_CHECKING
+
+from ..core.lazy_modules import import_export
 
 __all__ = [
     "Answer",
@@ -30,11 +25,46 @@ __all__ = [
     "operation",
 ]
 
+_EXPORTS = {
+    "Answer": ".answers.Answer",
+    "CallInTransaction": ".answers.CallInTransaction",
+    "Declined": ".answers.Declined",
+    "DidNotHappen": ".definitions.DidNotHappen",
+    "Happened": ".definitions.Happened",
+    "MayNotSendAgain": ".answers.MayNotSendAgain",
+    "MisusedOperation": ".hold_reasons.MisusedOperation",
+    "NotExecuted": ".answers.NotExecuted",
+    "NotStorable": "..core.values.documents.NotStorable",
+    "Op": ".steps.Op",
+    "Operation": ".declare.Operation",
+    "OperationChanged": ".answers.OperationChanged",
+    "Record": ".definitions.RecordWithCall",
+    "Resolution": ".definitions.Resolution",
+    "System": ".systems.System",
+    "Unknown": ".definitions.Unknown",
+    "derive_key": ".derivation.derive_key",
+    "operation": ".declare.operation",
+}
 
-def __getattr__(name: str) -> type[MisusedOperation]:
-    if name != "Misused":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from ..compat.deprecation import warn
+if TYPE_CHECKING:
+    from ..core.values.documents import NotStorable
+    from .answers import Answer, CallInTransaction, Declined, MayNotSendAgain, NotExecuted, OperationChanged
+    from .declare import Operation, operation
+    from .definitions import DidNotHappen, Happened, RecordWithCall as Record, Resolution, Unknown
+    from .derivation import derive_key
+    from .hold_reasons import MisusedOperation
+    from .steps import Op
+    from .systems import System
+else:
 
-    warn("Misused", "MisusedOperation")
-    return MisusedOperation
+    def __getattr__(name: str) -> object:
+        if name == "Misused":
+            from ..compat.deprecation import warn
+
+            warn("Misused", "MisusedOperation")
+            name = "MisusedOperation"
+        return import_export(__name__, name, _EXPORTS)
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

@@ -1,6 +1,21 @@
 """The outbox: a task is stored in the transaction of its effect, and sent to its queue at least once."""
 
-from .errors import Unroutable
-from .staging import stage
+from typing import TYPE_CHECKING
+
+from ..core.lazy_modules import import_export
 
 __all__ = ["Unroutable", "stage"]
+
+_EXPORTS = {"Unroutable": ".errors.Unroutable", "stage": ".staging.stage"}
+
+if TYPE_CHECKING:
+    from .errors import Unroutable
+    from .staging import stage
+else:
+
+    def __getattr__(name: str) -> object:
+        return import_export(__name__, name, _EXPORTS)
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

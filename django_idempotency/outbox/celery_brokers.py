@@ -6,7 +6,7 @@ from typing import Any
 
 from . import celery_messages
 from .errors import BrokerUnreachable
-from .queues.base import Producers
+from .queues import Producers
 
 _SOCKET_TIMEOUT = 10.0
 _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ..models import StagedTask
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
-from .queues.base import Message
+from .queues import Message
 from .sending import BATCH_SECONDS
 from .stored_messages import read_message
 from .threads import send_within

@@ -21,7 +21,7 @@ from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
 from .errors import BrokerUnreachable
-from .queues.base import Message, UnbuiltMessage
+from .queues import Message, UnbuiltMessage
 from .stored_messages import build_and_save_message, read_message
 from .threads import send_within, try_to_send
 

@@ -11,7 +11,7 @@ from django.db import connections
 
 from ..core.processes import per_process
 from .errors import BrokerUnreachable
-from .queues.base import Message, Producers
+from .queues import Message, Producers
 
 _LINGER_SECONDS = 0.5
 """A backend may keep its queue in a database. Its connection stays open for this long, for the next task."""

@@ -1,5 +1,7 @@
 """How arguments, parameters and results are stored. Start with ``codec``, which uses the other modules."""
 
-from .registry import UnknownType
+from ..lazy_modules import import_export
 
-__all__ = ["UnknownType"]  # Pickles of 0.2.0 name it here.
+
+def __getattr__(name: str) -> object:
+    return import_export(__name__, name, {"UnknownType": ".registry.UnknownType"})  # Pickles of 0.2.0 name it here.

@@ -9,9 +9,10 @@ from typing import Any
 
 from ..errors import BrokerUnreachable
 from . import django_tasks
-from .base import CELERY_CALL, CELERY_MESSAGE, DJANGO, Message, UnbuiltMessage
+from .base import CELERY_CALL, CELERY_MESSAGE, DJANGO, Message, Producers, UnbuiltMessage
 
-__all__ = ["BrokerUnreachable", "pack", "unpack"]  # Pickles of earlier releases look for the error here.
+# Pickles of earlier releases look for the error here.
+__all__ = ["BrokerUnreachable", "Message", "Producers", "UnbuiltMessage", "pack", "unpack"]
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:

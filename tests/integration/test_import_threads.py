@@ -1,0 +1,70 @@
+"""Two threads can import any two documented modules at once."""
+
+import json
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.integration.test_module_attributes import REFERENCE, SET_UP
+from tests.support.releases import ROOT
+from tests.unit.test_importing import python
+
+pytestmark = pytest.mark.wide
+
+DOCUMENTED = re.findall(r"^\| `(django_idempotency[\w.]*)` \|", REFERENCE, re.MULTILINE)
+IMPORTED_ON_FIRST_USE = [
+    f"django_idempotency.{name}"
+    for name in ("operations.claim", "operations.packing", "preconditions.operations", "discovery.drf")
+]
+APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"]
+
+
+def read_import_order(modules, apps):
+    command = [sys.executable, "-m", "tests.support.import_order", ",".join(modules), *apps]
+    return json.loads(subprocess.check_output(command, cwd=ROOT, timeout=120))
+
+
+@pytest.mark.parametrize("has_admin", [False, True])
+def test_no_import_takes_the_locks_of_a_package_and_its_module_in_the_wrong_order(has_admin):
+    modules = [name for name in DOCUMENTED if name != "django_idempotency.admin"] + IMPORTED_ON_FIRST_USE
+    assert len(modules) > 25
+    if has_admin:
+        modules += ["django_idempotency.admin", "django_idempotency.admin.deferred"]
+    found = read_import_order(modules, [*APPS, "django.contrib.admin"] if has_admin else APPS)
+    assert found["early"] == []
+    assert set(found["failed"].values()) <= {"ImportError", "ModuleNotFoundError"}, "Only an extra may be missing."
+    assert not found["failed"].keys() & {"django_idempotency.functions", "django_idempotency.recovery"}
+
+
+def test_the_modules_that_settings_use_take_their_locks_in_the_right_order_before_the_setup_of_django():
+    modules = [f"django_idempotency.{name}" for name in ("client", "keys", "routers", "schedules", "webhooks")]
+    assert read_import_order(modules, []) == {"early": [], "failed": {}}
+
+
+def test_two_threads_that_reach_the_operations_together_import_functions_and_recovery():
+    script = """
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
+together = Barrier(2)
+
+def wait_for_other_thread(event, arguments):
+    if event == "import" and arguments[0] == "django_idempotency.operations":
+        together.wait(60)
+
+def import_once():
+    from django_idempotency.functions import once
+    return once.__name__
+
+def import_answer_call():
+    from django_idempotency.recovery import answer_call
+    return answer_call.__name__
+
+sys.addaudithook(wait_for_other_thread)
+with ThreadPoolExecutor(2) as threads:
+    imports = [threads.submit(import_once), threads.submit(import_answer_call)]
+print(*(each.result() for each in imports))
+"""
+    ran = python(SET_UP.replace('"django_idempotency"]', '"django_idempotency", "django.contrib.admin"]') + script)
+    assert (ran.stderr, ran.stdout) == ("", "once answer_call\n")
