@@ -31,6 +31,7 @@ class LateWrites(db.TransparentWrapper):
     def __init__(self) -> None:
         self._tables: set[str] = set()
         self._watching = ExitStack()
+        self._has_view_ended = False
 
     def __call__(self, execute: Callable[..., Any], sql: object, *others: Any) -> Any:
         result = execute(sql, *others)
@@ -39,9 +40,11 @@ class LateWrites(db.TransparentWrapper):
         return result
 
     def start(self) -> None:
-        self._watching.enter_context(watch_connections(self, connections))
+        if not self._has_view_ended:  # A template may call the operation, and nothing would stop the watch then.
+            self._watching.enter_context(watch_connections(self, connections))
 
     def stop(self) -> None:
+        self._has_view_ended = True
         self._watching.close()
 
     def warn_if_written(self, scope: str) -> None:

@@ -222,6 +222,14 @@ def test_a_write_after_the_operation_is_logged_if_the_view_then_raises(shop):
     assert len(shop.warnings) == 1
 
 
+def test_a_template_that_calls_the_operation_leaves_no_execute_wrapper_behind(shop):
+    page = engines["django"].from_string("{{ pay }}")
+    pay = shop.declare(place_order)
+    shop.serve(phased(lambda request: TemplateResponse(request, page, {"pay": pay})))
+    assert [shop.post(key).status_code for key in "aab"] == [201, 201, 201]
+    assert (count_orders(), connection.execute_wrappers, shop.warnings) == (2, [], [])
+
+
 def test_a_write_to_another_database_after_the_operation_is_logged(shop, eu, settings):
     settings.IDEMPOTENCY = {}
     shop.serve_payment(shop.declare(), lambda request: Group.objects.using(eu).create(name="order"))
