@@ -24,8 +24,9 @@ _OF_HTTPX = ("UnsupportedProtocol", "LocalProtocolError")  # A URL or a header i
 def find_cause(error: BaseException, key_alias: str, *, otherwise: Cause) -> Cause:
     """Return the cause of an error in a call or a resolver. It is ``otherwise`` if the other system may be at fault."""
     if isinstance(error, OperationalError | InterfaceError):
-        # Any database but that of the key is another system. Django's errors do not name their connection.
-        return Cause.DATABASE if db.had_errors(connections[key_alias]) else otherwise
+        # Any database but that of the key is another system. A rollback makes the connection forget its errors.
+        is_of_key = db.had_errors(connections[key_alias]) or db.find_failed_alias(error) == key_alias
+        return Cause.DATABASE if is_of_key else otherwise
     # A NotExecuted, and the error of a client library, may only pass another error on.
     if _is_mistake(error) or (error.__cause__ is not None and _is_mistake(error.__cause__)):
         return Cause.CODE_ERROR

@@ -6,10 +6,12 @@ functions tell neither which block they will end, nor that they will roll back s
 
 from __future__ import annotations
 
+from traceback import walk_tb
 from typing import Any, NamedTuple
 
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.utils import DatabaseErrorWrapper
 
 from ..psycopg import ACTIVE, IN_ERROR, UNKNOWN, status_of
 
@@ -98,6 +100,14 @@ def had_errors(connection: BaseDatabaseWrapper) -> bool:
     Rolling back the transaction clears the flag.
     """
     return connection.errors_occurred
+
+
+def find_failed_alias(error: BaseException) -> str | None:
+    """Return the database that has raised an error. Only the frame in which Django has wrapped it knows that."""
+    for frame, _ in walk_tb(error.__traceback__):
+        if frame.f_code is DatabaseErrorWrapper.__exit__.__code__:
+            return str(frame.f_locals["self"].wrapper.alias)
+    return None
 
 
 def set_errors(connection: BaseDatabaseWrapper, occurred: bool) -> None:

@@ -14,7 +14,7 @@ import pytest
 import requests
 from django.core.management import call_command
 from django.core.management.base import CommandError
-from django.db import OperationalError, connection
+from django.db import OperationalError, connection, transaction
 from django.test import override_settings
 from django.urls import reverse
 
@@ -183,6 +183,11 @@ def fail_on_our_connection(*_):
         raise connection.Database.OperationalError
 
 
+def fail_in_own_transaction(*_):
+    with transaction.atomic():  # Its rollback makes the connection forget the error.
+        fail_on_our_connection()
+
+
 ERRORS = [
     *[
         pytest.param(Mock(side_effect=error), "code_error", id=error.__name__)
@@ -191,6 +196,7 @@ ERRORS = [
     pytest.param(raising_for(401), "code_error", id="raise_for_status 401"),
     pytest.param(answering(422), "code_error", id="422"),
     pytest.param(fail_on_our_connection, "database", id="our database"),
+    pytest.param(fail_in_own_transaction, "database", id="our database in atomic"),
     pytest.param(Mock(side_effect=OperationalError), "no_answer", id="another database"),
     pytest.param(raising_for(503), "no_answer", id="raise_for_status 503"),
     pytest.param(answering(409), "no_answer", id="409"),

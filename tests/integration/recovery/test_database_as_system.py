@@ -1,10 +1,10 @@
-"""A call or a resolver uses another database than that of the key, and that database is down."""
+"""A database fails in a call or a resolver. Any but that of the key counts as another system."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from django.db import connections
+from django.db import connections, transaction
 
 from tests.support.releases import ROOT
 
@@ -48,4 +48,24 @@ def test_a_call_that_asks_another_database_in_a_thread_counts_as_waiting_for_a_s
 
     with ThreadPoolExecutor(1) as pool:
         fail_to_pay(workshop, lambda: pool.submit(ask).result())
+    assert_counted_by_the_alert(workshop)
+
+
+def test_a_time_out_in_the_transaction_of_a_call_is_a_failure_of_the_database_of_the_key(workshop):
+    connection = connections[workshop.alias]
+    if connection.vendor != "postgresql":
+        pytest.skip("It needs statement_timeout.")
+
+    def query():
+        with transaction.atomic(using=connection.alias), connection.cursor() as cursor:
+            cursor.execute("SET LOCAL statement_timeout = 1")
+            cursor.execute("SELECT pg_sleep(60)")
+
+    fail_to_pay(workshop, query)
+    assert "ended in QueryCanceled" in workshop.row().held_reason
+    assert groups(workshop) == [("bank", "database")]
+
+
+def test_another_database_that_fails_within_a_transaction_on_that_of_the_key_is_still_a_system(workshop, ask_ledger):
+    fail_to_pay(workshop, transaction.atomic(using=workshop.alias)(ask_ledger))
     assert_counted_by_the_alert(workshop)

@@ -68,6 +68,13 @@ def test_an_error_is_noted_although_it_was_caught(connection):
     assert not db.had_errors(connection)
 
 
+def test_the_database_that_has_raised_an_error_is_found(connection):
+    with pytest.raises(OperationalError) as raised, connection.wrap_database_errors:
+        raise connection.Database.OperationalError
+    assert db.find_failed_alias(raised.value) == connection.alias
+    assert db.find_failed_alias(OperationalError()) is None
+
+
 def test_the_refusal_of_a_nested_durable_block_is_recognised(connection):
     durable = transaction.atomic(using=connection.alias, durable=True)
     with transaction.atomic(using=connection.alias), pytest.raises(RuntimeError) as raised, durable:
