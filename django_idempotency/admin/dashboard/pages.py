@@ -34,6 +34,7 @@ from ...support.incident_texts import (
 from ...transactions.state import time_limit
 from ..base import KeyPages, databases_of
 from . import data, figures
+from .faults import mark_up_fault
 from .figures import format_number
 from .series import DEFAULT, RANGES, Range, find_peaks
 
@@ -77,7 +78,7 @@ def show_store(pages: KeyPages, request: HttpRequest, alias: str) -> HttpRespons
     context = {
         "title": _("Partitions and storage of idempotency keys"),
         "databases": _offer_databases(request, alias),
-        "faults": data.find_faults(alias),
+        "faults": _describe_faults(pages, alias),
         "partitions": figures.draw_partitions(partitions, datetime.now(timezones.utc)) if partitions else None,
         "shares": None if sample is None else figures.list_shares(sample, total),
         "sampled": ngettext("%d sealed record", "%d sealed records", n) % n,
@@ -104,8 +105,12 @@ def _describe_attention(pages: KeyPages, alias: str, claims: Sequence[ClaimsInFl
         "running": format_number(sum(each.running for each in claims)),
         "running_url": pages.address(alias, "changelist"),
         "last_sweep": _describe_last_sweep(alias),
-        "faults": data.find_faults(alias),
+        "faults": _describe_faults(pages, alias),
     }
+
+
+def _describe_faults(pages: KeyPages, alias: str) -> list[str]:
+    return [mark_up_fault(fault, partial(pages.address, alias)) for fault in data.find_faults(alias)]
 
 
 def _describe_undecided(pages: KeyPages, key: Any) -> tuple[str, ...]:
