@@ -16,8 +16,9 @@ from django.core.management.base import CommandError
 from django.utils import translation
 
 from ..core.errors import MalformedKey, StoreUnavailable
-from ..core.states import ClaimVersion, State
+from ..core.states import ClaimVersion, IdempotencyMode, State
 from ..core.wording import visible
+from ..operations.answers import is_of_function
 from ..recovery.decisions import Refusal, Refused, release_by_person
 from ..support import finding
 from ..support.display import ROWS_STAY, describe_lease, explain_refusal, find_state
@@ -32,6 +33,10 @@ _IF_BEGUN = (
     "manage.py idempotency show prints the steps. "
     "If it happened, record the answer in the admin; a sweep may do so by itself. If it did not "
     "happen and no longer can, release the key with --whatever-happened --reason TEXT."
+)
+_IF_WRONG_RESULT = (
+    'If a function under @once has recorded a wrong result, follow "Run a task again" in the runbook. '
+    "Your static files have a copy: django_idempotency/runbook.html#run-a-task-again"
 )
 
 
@@ -97,7 +102,7 @@ def _find(output: Output, options: Options) -> tuple[str, Any]:
     if not found:
         raise CommandError(
             "No claim is in flight under this key: it is free, or it has its answer. "
-            "manage.py idempotency show searches the sealed records as well."
+            f"manage.py idempotency show searches the sealed records as well. {_IF_WRONG_RESULT}"
         )
     if len(found) > 1:
         choices = "\n".join(f"{alias}: {each.pk} {visible(each.scope)} ({find_state(each)})" for alias, each in found)
@@ -133,4 +138,14 @@ def _explain(refusal: Refusal, record: Any) -> str:
         reason = explain_refusal(refusal)
         if refusal is Refusal.ALIVE:
             return f"{reason} (left: {describe_lease(record)})"
-    return f"{reason} {_IF_BEGUN}" if refusal is Refusal.BEGUN else reason
+    if refusal is Refusal.BEGUN:
+        return f"{reason} {_IF_BEGUN}"
+    if refusal is Refusal.SEALED and _is_of_plain_function(record):
+        return f"{reason} {_IF_WRONG_RESULT}"
+    return reason
+
+
+def _is_of_plain_function(record: Any) -> bool:
+    """Return whether the record is neither a request's nor an operation's. The runbook deletes no other."""
+    is_of_operation = record.operation is not None or record.mode == IdempotencyMode.PHASED.value
+    return is_of_function(record.scope) and not is_of_operation
