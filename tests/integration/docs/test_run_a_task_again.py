@@ -23,7 +23,7 @@ from tests.support.walkthrough import REPOSITORY
 
 from .test_runbook import find_commands
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.django_db, pytest.mark.usefixtures("no_operations")]
 
 POINTER = "django_idempotency/runbook.html#run-a-task-again"
 FUNCTION = "shop.tasks.make_invoice:RUN"
