@@ -6,14 +6,12 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
-from django.apps import apps
 from django.db import connections
-from django.db.models import Model
 
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-from ..transactions.writes import find_written_table, watch_connections
+from ..transactions.writes import find_written_table, select_project_tables, watch_connections
 
 LATE_WRITE = "after its operation had returned"
 """The test kit finds the warning by these words."""
@@ -48,17 +46,6 @@ class LateWrites(db.TransparentWrapper):
         self._watching.close()
 
     def warn_if_written(self, scope: str) -> None:
-        if not self._tables:
-            return
-        endpoint = endpoint_of(scope)
-        # Only the tables of models, which leaves out Django's database cache.
-        for model in apps.get_models(include_auto_created=True):
-            table = model._meta.db_table  # noqa: SLF001 - documented
-            if table in self._tables and not _is_bookkeeping(model):
-                warn_once(endpoint, _WARNING, endpoint, table)
-
-
-def _is_bookkeeping(model: type[Model]) -> bool:
-    meta = model._meta  # noqa: SLF001 - documented
-    # Not by the base class of sessions, from which the models of some engines do not inherit.
-    return meta.app_label == "django_idempotency" or meta.pk.name == "session_key"
+        for table in select_project_tables(self._tables):
+            endpoint = endpoint_of(scope)
+            warn_once(endpoint, _WARNING, endpoint, table)
