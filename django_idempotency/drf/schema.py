@@ -13,7 +13,6 @@ from rest_framework.schemas.inspectors import ViewInspector
 
 from ..conf import current
 from ..core.policy import ResolvedPolicy
-from ..http.openapi import PROBLEM, with_contract
 from .hooks import Hooks
 from .policies import actions_of, find_plan
 
@@ -104,6 +103,8 @@ class _ContractSchema(_Base):
     """A mixin for the schema class of a protected view."""
 
     def get_operation(self, path: str, path_regex: str, path_prefix: str, method: str, registry: Any) -> Any:
+        from ..http.openapi import with_contract  # A web worker seldom needs it.
+
         operation = super().get_operation(path, path_regex, path_prefix, method, registry)
         if operation is None:
             return None
@@ -141,6 +142,8 @@ class _ContractSchema(_Base):
 def _register_problem(registry: Any) -> dict[str, Any]:
     """Add the schema of problem documents to the components, and return a reference to it."""
     from drf_spectacular.plumbing import ResolvedComponent
+
+    from ..http.openapi import PROBLEM
 
     component: Any = ResolvedComponent(  # type: ignore[no-untyped-call]
         "IdempotencyProblem", ResolvedComponent.SCHEMA, deepcopy(PROBLEM), "IdempotencyProblem"

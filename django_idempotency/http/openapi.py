@@ -58,7 +58,11 @@ class _UnknownBody(dict[str, Any]):
 
 
 def with_contract(
-    operation: dict[str, Any], policy: ResolvedPolicy, problem: dict[str, Any], status_type: Callable[[int], Any] = str
+    operation: dict[str, Any],
+    policy: ResolvedPolicy,
+    problem: dict[str, Any],
+    status_type: Callable[[int], Any] = str,
+    unknown_body: Callable[[], dict[str, Any]] = _UnknownBody,
 ) -> dict[str, Any]:
     """Return an operation of a schema with the header of the key, the refusals and the header of a replay.
 
@@ -66,6 +70,7 @@ def with_contract(
 
     :param problem: the schema of a problem document, or a reference to it.
     :param status_type: of the keys in ``responses``.
+    :param unknown_body: makes a media type without a schema.
     """
     operation = _copy(operation)  # Other operations may share its parts.
     parameters = operation.setdefault("parameters", [])
@@ -82,7 +87,7 @@ def with_contract(
         if not response.get("content"):
             # The view or a proxy may send this status too, with any body. This type comes first, because generated
             # clients ask for the first one and parse by it, and no renderer offers problem documents.
-            response["content"] = {"application/json": _UnknownBody()}
+            response["content"] = {"application/json": unknown_body()}
         response["description"] = response.get("description") or "\n".join(
             f"- `{each.slug}`: {each.title}." for each in refusals
         )

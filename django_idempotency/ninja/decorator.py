@@ -143,7 +143,8 @@ def _show_contract(policy: IdempotencyPolicy, operation: Operation) -> None:
     for status in operation.response_models:
         if isinstance(status, int):  # not the ellipsis, which stands for all others
             responses.setdefault(status, {})
-    extra = with_contract(extra, resolved, PROBLEM, int)
+    # Projects dump Ninja's schema as it is, and YAML refuses a subclass of dict.
+    extra = with_contract(extra, resolved, PROBLEM, int, unknown_body=dict)
     if (header := current().HEADER.lower()) in internals.parameter_names(operation):
         extra["parameters"] = [each for each in extra["parameters"] if each.get("name", "").lower() != header]
     operation.openapi_extra = extra

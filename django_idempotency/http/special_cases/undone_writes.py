@@ -34,7 +34,7 @@ _AFTER_SERVER_ERROR = (
     "outcomes=OutcomeRules(by_status={{{status}: Decision.SEAL}})."
 )
 _AFTER_BROKEN_TRANSACTION = (
-    "A failed query has broken its transaction. If they are meant to stay, put that query into "
+    "A failed query or save() has broken its transaction. If they are meant to stay, put it into "
     "`with transaction.atomic():`, and catch its error outside that block."
 )
 _AFTER_DATABASE_ERROR = (
@@ -59,11 +59,13 @@ class _ChangedTables(db.TransparentWrapper):
     """An execute wrapper that follows which tables the view has changed on one connection. It sends no query."""
 
     has_failed = False
-    """Whether a statement has failed, and the view has not rolled back to a savepoint since."""
+    """Whether a statement has failed outside the view's own ``atomic()`` blocks."""
 
     def __init__(self, connection: Any) -> None:
         self.connection = connection
         self.wrappers = db.wrappers_of(connection)
+        self._depth = db.count_blocks(connection)
+        self._earlier_failed_write = db.find_failed_write(connection)
         self.tables: dict[str, bool] = {}
         """For each changed table, whether the view has inserted into it."""
         self._at_savepoint: dict[str, dict[str, bool]] = {}
@@ -72,7 +74,7 @@ class _ChangedTables(db.TransparentWrapper):
         try:
             result = execute(sql, params, many, context)
         except DatabaseFailure:
-            self.has_failed = True
+            self.has_failed |= db.count_blocks(self.connection) == self._depth
             raise
         text = str(sql)
         if write := WRITTEN_TABLE.match(text):
@@ -83,29 +85,28 @@ class _ChangedTables(db.TransparentWrapper):
         return result
 
     def _note_write(self, write: re.Match[str], rowcount: int) -> None:
-        is_insert = write["insert"] is not None
-        # SQLite counts the rows of a statement with RETURNING only when they are read.
-        has_changed_rows = rowcount > 0 or (is_insert and self.connection.vendor == "sqlite" and _returns_rows(write))
+        table = write["table"]
+        # SQLite counts the rows of the ORM's statements with RETURNING only when they are read.
+        is_uncounted = self.connection.vendor == "sqlite" and f'RETURNING "{table}".' in write.string
+        has_changed_rows = rowcount > 0 or is_uncounted
         if not has_changed_rows or _are_repeated.get():
             return
-        table = write["table"]
         has_inserted = self.tables.get(table, False)
         if write["delete"] and has_inserted:
             del self.tables[table]  # The view may have removed its own rows again.
         else:
-            self.tables[table] = has_inserted or is_insert
+            self.tables[table] = has_inserted or bool(write["insert"])
 
     def _note_savepoint(self, savepoint: re.Match[str]) -> None:
         if savepoint["rollback"]:
             self.tables = dict(self._at_savepoint.get(savepoint["name"], {}))
-            self.has_failed = False
         else:
             self._at_savepoint[savepoint["name"]] = dict(self.tables)
 
-
-def _returns_rows(insert: re.Match[str]) -> bool:
-    may_skip_rows = " OR IGNORE " in insert[0].upper() or " DO NOTHING" in insert.string.upper()
-    return " RETURNING " in insert.string.upper() and not may_skip_rows
+    def is_broken_only_with_key(self) -> bool:
+        """Otherwise the view has called ``set_rollback()``, or a block rolls back without a key too."""
+        has_write_failed = db.find_failed_write(self.connection) is not self._earlier_failed_write
+        return (self.has_failed or has_write_failed) and not self.connection.settings_dict["ATOMIC_REQUESTS"]
 
 
 class ViewWrites:
@@ -144,14 +145,10 @@ class ViewWrites:
         if result.exception is not None:
             return None
         if claim.health.marked_for_rollback:
-            return _AFTER_BROKEN_TRANSACTION if self._is_broken_only_with_key() else None
+            is_by_key = any(watcher.is_broken_only_with_key() for watcher in self._watchers)
+            return _AFTER_BROKEN_TRANSACTION if is_by_key else None
         if claim.ended is not RequestOutcome.RELEASED:
             return None
         if claim.health.had_operational_error:
             return _AFTER_DATABASE_ERROR
         return _AFTER_SERVER_ERROR if result.status >= 500 else _AFTER_REFUSAL
-
-    def _is_broken_only_with_key(self) -> bool:
-        """Otherwise the view has called ``set_rollback()``, or ATOMIC_REQUESTS rolls back without a key too."""
-        failed = [watcher.connection for watcher in self._watchers if watcher.has_failed]
-        return any(not connection.settings_dict["ATOMIC_REQUESTS"] for connection in failed)

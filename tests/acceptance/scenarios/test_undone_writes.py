@@ -10,6 +10,7 @@ from django.contrib.auth.signals import user_login_failed
 from django.core.cache import cache
 from django.core.management import call_command
 from django.db import IntegrityError, OperationalError, connection, transaction
+from django.db.models.functions import Upper
 from django.template.response import TemplateResponse
 from django.test.utils import CaptureQueriesContext
 from rest_framework.exceptions import ValidationError
@@ -129,6 +130,24 @@ def write_and_undo_a_later_write():
     undo_by_a_block()
 
 
+def write_and_catch_a_bad_value():
+    effect()
+    with contextlib.suppress(ValueError):
+        Group(id="many", name="new").save(force_insert=True)
+
+
+def write_and_catch_a_failed_raw_statement():
+    effect()
+    with contextlib.suppress(IntegrityError), connection.cursor() as cursor:
+        cursor.execute("INSERT INTO auth_group (name) VALUES ('staff')")
+
+
+def save_an_expression():
+    group = Group.objects.get()
+    group.name = Upper("name")
+    group.save()
+
+
 def lock_a_row():
     with transaction.atomic():
         Group.objects.select_for_update().get()
@@ -164,7 +183,7 @@ def undo_by_set_rollback():
 
 def undo_by_a_savepoint():
     with transaction.atomic():
-        savepoint = transaction.savepoint()
+        savepoint = connection.savepoint()
         effect()
         transaction.savepoint_rollback(savepoint)
 
@@ -177,6 +196,11 @@ def catch_a_violation_outside_its_block():
     with contextlib.suppress(IntegrityError), transaction.atomic():
         effect()
         Group.objects.create(name="staff")
+
+
+def catch_a_violation_in_a_later_batch():
+    with contextlib.suppress(IntegrityError):
+        Group.objects.bulk_create([Group(name="new"), Group(name="staff")], batch_size=1)
 
 
 def raise_an_error():
@@ -204,7 +228,17 @@ def refuse_after(site, mode, work):
 
 
 @pytest.mark.parametrize(
-    "work", [update_a_row, replace_rows, delete_a_row, write_raw_sql, write_and_undo_a_later_write]
+    "work",
+    [
+        update_a_row,
+        replace_rows,
+        delete_a_row,
+        write_raw_sql,
+        write_and_undo_a_later_write,
+        write_and_catch_a_bad_value,
+        write_and_catch_a_failed_raw_statement,
+        save_an_expression,
+    ],
 )
 def test_each_kind_of_write_that_a_returned_400_undoes_is_warned_of(site, work, caplog):
     refuse_after(site, IdempotencyMode.ATOMIC, work)
@@ -223,6 +257,7 @@ def test_each_kind_of_write_that_a_returned_400_undoes_is_warned_of(site, work, 
         undo_by_a_savepoint,
         undo_by_deleting,
         catch_a_violation_outside_its_block,
+        catch_a_violation_in_a_later_batch,
         raise_an_error,
         call_a_function_under_once,
     ],

@@ -8,6 +8,7 @@ import itertools
 from functools import partial, update_wrapper
 
 import pytest
+import yaml
 from django.conf.urls.i18n import i18n_patterns
 from django.core.exceptions import PermissionDenied
 from django.core.files.uploadedfile import SimpleUploadedFile
@@ -401,6 +402,13 @@ def test_a_response_that_the_project_describes_under_a_string_is_kept(site):
 
     responses = api.get_openapi_schema(path_prefix="/")["paths"]["/pay"]["post"]["responses"]
     assert [each["description"] for status, each in responses.items() if int(status) == 409] == ["Sold out"]
+
+
+def test_the_schema_of_a_protected_operation_can_be_dumped_as_yaml(site):
+    api, _ = add_api(site)
+    api.post("/pay")(idempotent(new()))
+    paths = api.get_openapi_schema(path_prefix="/")["paths"]
+    assert yaml.safe_load(yaml.safe_dump(paths))["/pay"]["post"]["responses"][409]["content"]["application/json"] == {}
 
 
 def test_the_authentication_of_an_asynchronous_operation_may_supply_the_key(site):

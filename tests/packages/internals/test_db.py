@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 from asgiref.sync import SyncToAsync, sync_to_async
+from django.contrib.auth.models import Group
 from django.db import OperationalError, connections, transaction
 
 from django_idempotency.internals.asgiref import shield_coroutines
@@ -166,3 +167,10 @@ def test_a_pool_discards_a_connection_that_is_closed_after_its_request(connectio
         assert driver.closed
     finally:
         pooled.close_pool()
+
+
+def test_a_failed_save_leaves_its_error_on_the_connection(connection):
+    with transaction.atomic():
+        with pytest.raises(ValueError, match="expected a number") as raised:
+            Group(id="many").save(force_insert=True)
+        assert db.find_failed_write(connection) is raised.value

@@ -7,6 +7,10 @@ of a file stands only for an error in importing that file, and then none of its 
 from .verdict import Reason
 
 MAY_FAIL: dict[str, tuple[Reason, str]] = {
+    "tests/unit/test_docs.py::test_what_the_pages_take_from_the_code_is_up_to_date": (
+        Reason.CHANGED_WORDING,
+        "It compares the package's problems and runbook, word for word, with those that the release's docs would give.",
+    ),
     "tests/acceptance/scenarios/test_logs.py::test_a_release_says_so": (
         Reason.CORRECTED_RESULT,
         "Its view writes and returns 400, and it expects the log to be silent about the lost write.",
