@@ -18,10 +18,13 @@ from django.urls import path
 from django.utils import timezone
 
 from django_idempotency.claims import claiming
+from django_idempotency.core.states import ClaimVersion
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations import Happened
+from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
 from example_project.payments.models import Order
-from tests.support.card_payments import let_time_pass
+from tests.support.card_payments import let_time_pass, record
 from tests.support.form_shop import Processor, run_in_shop
 
 from .site import REPLAYED
@@ -237,6 +240,32 @@ def test_a_refund_that_was_given_up_can_be_tried_again(refund, processor):
     assert refund() == [UNKNOWN]
     recover_operations(after=timedelta(minutes=6))
     assert (read_status(), refund(), processor.ledger) == ("paid", [REFUNDED], ["ch_1"])
+
+
+def test_a_refund_that_succeeds_after_staff_have_changed_the_order_is_logged(refund, processor, caplog):
+    processor.faults = ["away"]
+    assert refund() == [UNKNOWN]
+    Order.objects.update(status="refunded")
+    recover_operations()
+    assert (processor.ledger, caplog.text.count("was changed during its refund")) == (["ch_1"], 1)
+
+
+def test_a_late_decline_of_a_refund_does_not_end_a_later_refund(refund, processor):
+    processor.faults = ["away", "decline"]
+    assert refund() == [UNKNOWN]
+    Order.objects.update(attempt="later")
+    recover_operations()
+    assert (len(processor.asked), read_status()) == (2, "refunding")
+
+
+def test_a_waiting_refund_is_not_sent_after_staff_have_decided_that_it_failed(refund, processor):
+    processor.faults = ["away"]
+    assert refund() == [UNKNOWN]
+    let_time_pass()
+    version = ClaimVersion(record().pk, record().owner_token, record().lease_expires_at)
+    decisions.answer_by_person("default", version, lambda: None, Order.objects.get().attempt, Happened({}, True))
+    recover_operations()
+    assert (read_status(), processor.ledger) == ("paid", [])
 
 
 def test_an_order_is_not_refunded_again_after_its_key_has_expired(refund, processor):

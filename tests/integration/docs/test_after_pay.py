@@ -38,7 +38,7 @@ def test_the_page_can_tell_each_state_of_an_order_that_a_second_card_pays(order)
     orders.reopen(order.pk, "first")
     assert read() == {"status": "open", "amount": 500, "attempt": "first"}
     orders.begin(order.pk, "second")
-    orders.book(order.pk, "pay_1")
+    orders.book(order.pk, "second", "pay_1")
     assert read() == {"status": "paid", "amount": 500, "attempt": "second"}
 
 

@@ -87,7 +87,7 @@ def test_a_reload_after_a_lost_answer_gets_409_and_the_order_has_one_charge(pay,
 
 def test_a_reload_holds_no_key_and_charges_nothing_if_the_booking_has_a_unique_constraint(pay, processor, operations):
     book = operations.orders.book
-    operations.orders.book = lambda order, charge: Group.objects.create(name=order) and book(order, charge)
+    operations.orders.book = lambda order, *payment: Group.objects.create(name=order) and book(order, *payment)
     processor.faults = ["lost answer"]
     assert [pay(), pay("another token", key="reloaded")] == [503, 409]
     let_time_pass()
@@ -266,6 +266,39 @@ def test_a_late_webhook_does_not_book_a_refunded_order_again(pay, processor, job
     Order.objects.update(status="refunded")
     jobs.settle_payment(order)
     assert read_status() == "refunded"
+
+
+@pytest.mark.parametrize("token", ["good", "slow", "declined"])
+@pytest.mark.parametrize(
+    "change",
+    [{"status": "canceled"}, {"status": "paid", "charge": "cash"}, {"attempt": "later", "charge": "pay_9"}],
+    ids=["canceled", "paid by hand", "a later attempt"],
+)
+def test_the_sweeper_keeps_a_change_by_staff_and_logs_a_payment_that_can_move_money(
+    pay, processor, caplog, token, change
+):
+    processor.faults = ["lost answer"]
+    assert pay(token) == 503
+    Order.objects.update(**change)
+    changed = Order.objects.values().get()
+    recover_operations()
+    assert Order.objects.values().get() == changed
+    assert ("was changed during its payment pay_0" in caplog.text) == (token != "declined")
+
+
+@pytest.mark.parametrize(("token", "status"), [("good", "paid"), ("slow", "paying")])
+def test_an_order_that_was_reopened_during_its_payment_is_logged_and_not_paid_again(
+    pay, processor, jobs, caplog, token, status
+):
+    stale = Order.objects.get()
+    processor.faults = ["lost answer"]
+    assert pay(token) == 503
+    stale.save()
+    recover_operations()
+    assert (read_status(), pay(key="second")) == (status, 409)
+    processor.payments[0]["status"] = "paid"
+    jobs.settle_payments()
+    assert (booked(), caplog.text.count("was changed during its payment")) == (["pay_0"], 1)
 
 
 def test_a_payment_that_the_job_cannot_read_is_logged_and_does_not_stop_it(pay, processor, jobs, caplog):

@@ -111,6 +111,30 @@ def test_staff_see_a_pending_transfer_until_the_job_settles_it(desk, status):
     assert desk.read_statuses() == [status]
 
 
+@pytest.mark.parametrize(("account", "errors"), [("ann", 1), ("slow", 1), ("declined", 0)])
+def test_a_transfer_that_can_move_money_is_logged_if_staff_have_failed_its_payout(desk, caplog, account, errors):
+    desk.bank.faults = ["lost answer"]
+    desk.submit(add_payees(account))
+    Payout.objects.update(status="failed")
+    recover_operations()
+    assert (desk.read_statuses(), caplog.text.count("was changed during its transfer")) == (["failed"], errors)
+
+
+def test_a_transfer_that_the_job_settles_before_the_sweeper_logs_no_change(desk, caplog):
+    desk.bank.faults = ["lost answer"]
+    desk.submit(add_payees("ann"))
+    desk.app.jobs.settle_payouts()
+    recover_operations()
+    assert (desk.read_statuses(), caplog.text.count("was changed")) == (["paid"], 0)
+
+
+def test_a_retry_does_not_send_a_failed_payout_that_staff_have_marked_as_paid(desk):
+    desk.submit(add_payees("declined"))
+    assert Payout.objects.filter(status="failed").update(status="paid") == 1
+    desk.retry()
+    assert (desk.read_statuses(), len(desk.bank.keys_sent)) == (["paid"], 1)
+
+
 def test_a_retry_replaces_a_task_that_is_lost(desk, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(staging, "send_committed", lambda *_: None)
