@@ -41,6 +41,14 @@ def reopen(payment: Payment) -> None:
         Order.objects.filter(pk=payment.order_id, status="paying", attempt=payment.pk).update(status="open")
 
 
+def book(payment: Payment) -> None:
+    if payment.order_id:
+        unpaid_order = Order.objects.filter(pk=payment.order_id, status__in=["open", "paying"])
+        if not unpaid_order.update(status="paid", charge=payment.intent):
+            logger.error("%s was settled before its payment %s succeeded. Refund one of them.", payment.order, payment)
+    stage(send_receipt, payment=payment.pk)
+
+
 def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
     # "failed" is not the end, because a customer can pay a failed intent with another card.
     statuses = ["reserved", "requires_action", "processing", "failed", "requires_capture", "canceled", "succeeded"]
@@ -49,13 +57,13 @@ def record_payment(pk: str, intent: str | None, status: str) -> dict[str, Any]:
     payment = Payment.objects.select_for_update().get(pk=pk)
     later_statuses = statuses[statuses.index(payment.status) + 1 :]
     if status in later_statuses:
+        if payment.status == "processing" and status in ("failed", "canceled"):
+            logger.error("The payment %s has failed after it was processing. Tell its customer, who has left.", payment)
         payment.status = status
         payment.intent = intent
         payment.save()
         if status == "succeeded":
-            if payment.order_id:
-                Order.objects.filter(pk=payment.order_id).update(status="paid", charge=intent)
-            stage(send_receipt, payment=pk)
+            book(payment)
         elif status == "canceled":
             reopen(payment)
     return {"id": pk, "status": payment.status}
@@ -70,9 +78,16 @@ def record_refusal(pk: str, refusal: dict[str, Any] | None) -> dict[str, Any]:
     return body
 
 
-def begin_refund(intent: str) -> bool:
-    """Return False if another refund of this payment is being sent."""
-    return bool(Payment.objects.filter(intent=intent, refunding_since=None).update(refunding_since=Now()))
+def begin_refund(intent: str, seen: int | None = None) -> bool:
+    """Return False if another refund of this payment is being sent, or if it has not exactly ``seen`` refunds."""
+    idle_payment = Payment.objects.filter(intent=intent, refunding_since=None)
+    payment = idle_payment.select_for_update().first()  # `record_refund` takes this lock too, so the count holds.
+    if payment is None:
+        return False
+    if seen is not None and payment.refunds.count() != seen:
+        return False
+    idle_payment.update(refunding_since=Now())
+    return True
 
 
 def end_refund(intent: str) -> None:

@@ -96,16 +96,23 @@ def cancel_left_payment(order: Order) -> None:
 
 
 @operation("marketplace.refund", systems=STRIPE.systems)
-def refund(op: Op, *, intent: str, amount: int) -> Answer:
+def refund(op: Op, *, intent: str, amount: int, seen: int | None = None) -> Answer:
     """Refund a part of a payment. While one refund of the payment has no answer from Stripe, another one gets 409.
 
-    Once the first refund has its answer, the same request under a new key is a second refund. That is also so if staff
-    have never seen the answer, because their own connection broke, or because an event or the sweeper has finished the
-    refund. To prevent that, the request must say how many refunds staff have seen: see ``example_project/storefront``.
+    A refund that Stripe turns away, as with 403 for a restricted key, waits and is sent again. So before you refund in
+    Stripe's dashboard instead, end the waiting refund: decide in the admin that its call has failed.
+
+    :param seen: how many refunds of the payment staff have seen. If the books have more or fewer, the request gets 409.
+        Without it, the same request under a new key is a second refund once the first one has its answer. That is also
+        so if staff have never seen the answer, because their own connection broke, or because an event or the sweeper
+        has finished the refund.
     """
     is_guarded = op.patched("one refund at a time")
-    if is_guarded and not op.phase("begin", lambda: books.begin_refund(intent)):
-        return op.finish(lambda: {"detail": "Another refund of this payment is being sent."}, status=409)
+    if is_guarded and not op.phase("begin", lambda: books.begin_refund(intent, seen)):
+        detail = "Another refund of this payment is being sent."
+        if seen is not None:
+            detail = "Another refund of this payment is being sent, or was made. Look at its refunds first."
+        return op.finish(lambda: {"detail": detail}, status=409)
 
     def record(stripe_refund: dict[str, Any]) -> dict[str, Any]:
         if is_guarded:

@@ -6,6 +6,11 @@ from django.db.models.functions import Now
 
 
 class Order(models.Model):
+    """Other code must not call ``save()``: an old "open" over "paying" or "paid" would allow a second charge.
+
+    Use ``update()``, with the status that you expect in the filter.
+    """
+
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=10, default="open", help_text="open, paying or paid")
@@ -17,6 +22,8 @@ class Order(models.Model):
 
 
 class Payment(models.Model):
+    """Only ``books`` changes it. A ``save()`` of an old copy could hide a charge, or allow a second refund."""
+
     id = models.CharField(max_length=36, primary_key=True)
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.PROTECT, related_name="+")
     order = models.ForeignKey(Order, null=True, on_delete=models.PROTECT, related_name="payments")

@@ -30,6 +30,10 @@ class AmountRequest(serializers.Serializer[Any]):
     amount = serializers.IntegerField(min_value=1, max_value=999_999_99)
 
 
+class RefundRequest(AmountRequest):
+    seen = serializers.IntegerField(min_value=0, required=False, help_text="As the GET of this route has returned it.")
+
+
 class TokenRequest(serializers.Serializer[Any]):
     token = serializers.CharField(max_length=255)
 
@@ -76,11 +80,14 @@ def buy(request: Request) -> Response:
 
 
 @idempotent(mode=IdempotencyMode.PHASED)
-@api_view(["POST"])
+@api_view(["GET", "POST"])
 @permission_classes([IsAdminUser])
 def refund(request: Request, pk: str) -> Response:
     payment = get_object_or_404(Payment, pk=pk, status="succeeded")
-    serializer = AmountRequest(data=request.data)
+    if request.method == "GET":
+        refunds = list(payment.refunds.order_by("created_at").values("id", "amount", "status"))
+        return Response({"refunds": refunds, "seen": len(refunds)})
+    serializer = RefundRequest(data=request.data)
     serializer.is_valid(raise_exception=True)
     answer = checkout.refund(intent=str(payment.intent), **serializer.validated_data)
     return Response(answer.data, status=answer.status)

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from datetime import timedelta
+from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -68,8 +69,11 @@ class Market:
         self.stripe.advance(self.intent, "processing")
         self.sweep()
 
-    def refund(self, amount=1000):
-        return self.post(f"payments/{Payment.objects.get().pk}/refunds/", amount=amount)
+    def refund(self, amount=1000, **body):
+        return self.post(f"payments/{Payment.objects.get().pk}/refunds/", amount=amount, **body)
+
+    def read_refunds(self):
+        return self.shop.browser.get(f"/marketplace/payments/{Payment.objects.get().pk}/refunds/")
 
     @property
     def intent(self):
@@ -105,6 +109,28 @@ class Market:
 )
 def test_only_a_payment_that_has_succeeded_gets_201(market, route, token, status):
     assert (route(market, token).status_code, market.retry().status_code) == (status, status)
+
+
+@pytest.mark.parametrize(("token", "errors"), [("card", 1), ("declined", 0)])
+def test_an_order_that_staff_have_marked_as_paid_stays_so_and_a_charge_for_it_is_logged(market, token, errors):
+    market.stripe.faults["payment_intent"] = ["lost answer"]
+    assert market.pay_order(token).status_code == 503
+    Order.objects.update(status="paid", charge="cash")
+    market.sweep()
+    market.deliver()
+    assert Order.objects.values_list("status", "charge").get() == ("paid", "cash")
+    assert [Payment.objects.get().pk in message for message in market.read_log()] == [True] * errors
+
+
+@pytest.mark.parametrize("route", [Market.pay, Market.pay_order])
+@pytest.mark.parametrize("learn", [Market.deliver, Market.run_job, partial(Market.run_job, days=3)])
+def test_a_debit_that_fails_is_logged_once(market, route, learn):
+    route(market, "sepa")
+    market.stripe.advance(market.intent, "payment_failed")
+    learn(market)
+    (message,) = market.read_log()
+    assert f"{Payment.objects.get()} has failed" in message
+    assert market.run_job(days=3) == []
 
 
 # Purchases
@@ -170,13 +196,43 @@ def test_a_reload_after_a_lost_answer_of_stripe_makes_no_second_refund(market):
     assert (market.count("refund"), Refund.objects.count()) == (1, 1)
 
 
-def test_a_reload_is_a_second_refund_once_an_event_has_finished_the_first(market):
+def test_a_reload_without_seen_is_a_second_refund_once_an_event_has_finished_the_first(market):
     """The limit that the docstring of the operation states."""
     market.pay("card")
     market.stripe.faults["refund"] = ["lost answer"]
     assert market.refund().status_code == 503
     market.deliver()
     assert (market.refund().status_code, market.count("refund")) == (202, 2)
+
+
+@pytest.mark.parametrize("finish", [Market.deliver, Market.sweep])
+def test_a_form_that_was_shown_before_a_refund_ended_gets_409_and_a_new_form_refunds(market, finish):
+    market.pay("card")
+    market.stripe.faults["refund"] = ["lost answer"]
+    assert market.refund(seen=0).status_code == 503
+    assert market.read_refunds().json() == {"refunds": [], "seen": 0}
+    finish(market)
+    assert (market.retry().status_code, market.refund(seen=0).status_code, market.count("refund")) == (202, 409, 1)
+    page = market.read_refunds().json()
+    assert page["refunds"] == [{"id": Refund.objects.get().pk, "amount": 1000, "status": "pending"}]
+    assert (market.refund(seen=page["seen"]).status_code, market.count("refund")) == (202, 2)
+
+
+def test_only_staff_can_list_the_refunds_of_a_payment(market):
+    market.pay("card")
+    market.shop.user.is_staff = False
+    market.shop.user.save()
+    assert market.read_refunds().status_code == 403
+
+
+def test_a_refund_that_got_403_is_not_sent_again_after_a_person_has_decided_that_it_failed(market):
+    market.pay("card")
+    market.stripe.faults["refund"] = [error(403)]
+    assert market.refund(seen=0).status_code == 503
+    answer_call(record().steps[-1]["key"], Happened(None, declined=True))
+    market.stripe.create_refund({"payment_intent": market.intent["id"], "amount": 1000})
+    market.sweep(after=timedelta(hours=1))
+    assert (market.retry().status_code, market.count("refund")) == (402, 1)
 
 
 def test_two_refunds_that_are_meant_both_work_also_after_a_refusal(market):
@@ -214,6 +270,28 @@ def test_a_dispute_is_logged_once_and_its_events_are_accepted(market):
 
 
 # Operations that are in flight at a deployment
+
+
+@pytest.mark.parametrize("fault", ["lost request", "lost answer"])
+def test_a_refund_that_0_8_0_has_begun_finishes_and_counts_for_seen(market, fault):
+    market.pay("card")
+    market.stripe.faults["refund"] = [fault]
+    with use_operations_of(RELEASES["0.8.0"], market.stripe):
+        assert market.refund().status_code == 503
+    assert market.refund(seen=0).status_code == 409
+    assert [answer.status for answer in recover_operations()] == [202]
+    assert [market.refund(seen=seen).status_code for seen in (0, 1)] == [409, 202]
+    assert market.count("refund") == 2
+
+
+@pytest.mark.parametrize("route", [Market.pay, Market.pay_order, Market.buy])
+def test_a_payment_that_0_8_0_has_begun_finishes(market, route):
+    market.stripe.faults["payment_intent"] = ["lost answer"]
+    with use_operations_of(RELEASES["0.8.0"], market.stripe):
+        assert route(market, "card").status_code == 503
+    assert [answer.status for answer in recover_operations()] == [201]
+    assert (market.count("charge"), Payment.objects.get().status, market.read_log()) == (1, "succeeded", [])
+    assert not Order.objects.exclude(status="paid").exists()
 
 
 @pytest.mark.parametrize("fault", ["lost request", "lost answer"])
@@ -269,7 +347,8 @@ def test_the_job_cancels_a_left_payment_after_a_day_and_reopens_its_order(market
     market.pay_order(token)
     if has_failed:
         market.stripe.advance(market.intent, "payment_failed")
-    assert (market.run_job(hours=23), Order.objects.get().status) == ([], "paying")
+    errors = 1 if token == "sepa" else 0  # Its customer believes that it is paid.
+    assert (len(market.run_job(hours=23)), Order.objects.get().status) == (errors, "paying")
     assert "cancel" not in market.stripe.posts
     assert (market.run_job(hours=2), Order.objects.get().status, market.intent["status"]) == ([], "open", "canceled")
 
