@@ -1,7 +1,11 @@
 """The operations that call Stripe.
 
-In your project, name this module ``operations``, so that the sweeper imports it by itself. Here it is imported through
-the URLs instead, so that the rest of the example runs without the extra ``stripe``.
+The sweeper finds them through the URLs. It would import a module named ``operations`` by itself, but then the rest of
+the example would need the extra ``stripe``.
+
+The pages call neither ``renew`` nor ``charge_promptly``. These two show how to charge a saved card beside Checkout.
+Never give a customer the client secret of their intents: a declined intent could then be paid beside a new attempt. If
+you decide one of their calls by hand and it has taken effect, enter the whole intent as its result.
 """
 
 from __future__ import annotations
@@ -84,21 +88,33 @@ def describe_session(order: str, order_page: str) -> dict[str, Any]:
 @once(key=orders.make_renewal_key)
 @operation("bookshop.renew", systems=STRIPE.systems, give_up_after=timedelta(hours=12))
 def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer:
+    """Charge a saved card for one month of a membership. The month's bill is an order, which has a Pay button too.
+
+    The status is 201 if this charge has paid the month, 200 if it was paid before, 202 while it is being paid, and 402
+    if it stays unpaid. After a failure, queue the task again, with this card or another. A card that was declined eight
+    times is not tried again for this bill. Until an attempt has failed, another card raises ``KeyReused``.
+
+    Never ``save()`` a bill that you have read without a lock. That can reopen a paid bill, which is then charged again.
+    """
     attempt = op.derived_key("charge")
-    has_begun = op.phase("begin", lambda: orders.begin(orders.bill_month(order, month), attempt))
+    has_begun = op.phase("begin", lambda: orders.begin_renewal(orders.bill_month(order, month), attempt, card))
     bill = Order.objects.get(renewal__order=order, renewal__month=month)
     if not has_begun:
+        if bill.status == "failed" and orders.is_card_given_up(bill.pk, card):
+            return op.finish(lambda: orders.refuse_card(bill.pk), status=402)
         return op.finish(lambda: None, status=200 if bill.status == "paid" else 202)
     params = describe_charge(customer, card)
     params["metadata"] = {"renews": order}
     try:
         intent = STRIPE.payment_intents.create(op, "charge", params)
     except Declined as declined:
-        code = (declined.result or {}).get("code")  # A person who decides the call may enter no result.
+        result = declined.result or {}  # A person who decides the call may enter no result.
 
         def record_decline() -> dict[str, str | None]:
             orders.fail(bill.pk, attempt)
-            return {"code": code}
+            if result.get("payment_intent"):  # Without an intent, the request has not reached the bank.
+                orders.count_decline(attempt)
+            return {"code": result.get("code")}
 
         return op.finish(record_decline, status=402)
     return finish_with_intent(op, intent)
@@ -106,6 +122,11 @@ def renew(op: Op, *, order: str, month: str, customer: str, card: str) -> Answer
 
 @operation("bookshop.charge_promptly", systems=STRIPE.systems)
 def charge_promptly(op: Op, *, order: str, customer: str, card: str) -> Answer:
+    """Charge a saved card soon or not at all: reserve the money, and capture it if the order is at most 15 minutes old.
+
+    A capture that was sent without an answer is still finished later. The status is 201 if the order is paid now, 202
+    while Stripe is processing, 402 if nothing was charged, and 409 if the order was paid or being paid.
+    """
     attempt = op.derived_key("authorize")
     if not op.phase("begin", lambda: orders.begin(order, attempt)):
         return op.finish(lambda: None, status=409)

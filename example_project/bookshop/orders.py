@@ -10,9 +10,12 @@ from django.db import transaction
 from django.db.models import F, Q
 from django.utils import timezone
 
-from .models import Credit, Order, Product, Renewal, Shipment
+from .models import CardAttempt, Credit, Order, Product, Renewal, Shipment
 
 logger = logging.getLogger(__name__)
+
+MAX_DECLINES = 8
+"""How often one saved card may be declined for one bill. Stripe advises at most eight tries."""
 
 
 def begin(pk: str, attempt: str) -> bool:
@@ -37,6 +40,8 @@ def record_payment(pk: str | None, payment: str) -> None:
     order = Order.objects.select_for_update().filter(pk=pk).first()
     if order is None:
         logger.error("The payment %s belongs to no order.", payment)
+    elif not order.paid_by and order.status not in ("open", "paying", "failed"):
+        logger.error("Order %s was set to %s by hand, but has got the payment %s.", pk, order.status, payment)
     elif not order.paid_by:
         order.status = "paid"
         order.paid_by = payment
@@ -60,7 +65,16 @@ def record_session(session: dict[str, Any], *, has_failed: bool = False) -> None
         record_payment(order.pk if order else None, session["id"])
     elif order is None or order.session != session["id"]:  # A late event must not end a newer attempt.
         return
-    elif has_failed or session["status"] == "expired":
+    elif has_failed:
+        fail_debit(order)
+    elif session["status"] == "expired":
+        fail(order.pk, order.attempt)
+
+
+def fail_debit(order: Order) -> None:
+    """End an attempt that has failed after the customer had left. The caller has locked the order."""
+    if order.status == "paying":
+        logger.error("The debit of order %s has failed. Ask the customer to pay again.", order.pk)
         fail(order.pk, order.attempt)
 
 
@@ -106,6 +120,34 @@ def make_renewal_key(*, order: str, month: str, **others: str) -> str:
     return f"{order}:{month}:{bill.failures}"
 
 
+def begin_renewal(bill: str, attempt: str, card: str) -> bool:
+    """Return False if the bill is paid or being paid, or if the card was declined too often."""
+    Order.objects.select_for_update().get(pk=bill)  # No decline may be recorded between the count and the beginning.
+    if is_card_given_up(bill, card) or not begin(bill, attempt):
+        return False
+    CardAttempt.objects.update_or_create(pk=attempt, defaults={"bill_id": bill, "card": card})
+    return True
+
+
+def is_card_given_up(bill: str, card: str) -> bool:
+    return CardAttempt.objects.filter(bill=bill, card=card, is_declined=True).count() >= MAX_DECLINES
+
+
+def count_decline(attempt: str) -> None:
+    """Count each decline once, although both the operation and an event report it."""
+    if not CardAttempt.objects.filter(pk=attempt, is_declined=False).update(is_declined=True):
+        return
+    declined = CardAttempt.objects.get(pk=attempt)
+    if is_card_given_up(declined.bill_id, declined.card):
+        logger.error("The card of order %s is not tried again. Ask the customer for another one.", declined.bill_id)
+
+
+def refuse_card(bill: str) -> dict[str, str]:
+    """Count a failure, so that a renewal with another card gets a new key."""
+    Order.objects.filter(pk=bill, status="failed").update(failures=F("failures") + 1)
+    return {"code": "too_many_declines"}
+
+
 def has_intent_failed(intent: dict[str, Any]) -> bool:
     """Only for an intent whose client secret nobody has got. With the secret, a declined intent can still be paid."""
     if intent["status"] == "requires_payment_method":
@@ -126,10 +168,20 @@ def record_intent(intent: dict[str, Any]) -> None:
     elif intent["status"] == "succeeded":
         record_payment(order.pk, intent["id"])
     elif has_intent_failed(intent):
-        fail(order.pk, order.attempt)
+        record_failed_intent(order, intent)
     else:
         order.intent = intent["id"]
         order.save()
+
+
+def record_failed_intent(order: Order, intent: dict[str, Any]) -> None:
+    is_declined = bool(intent.get("last_payment_error"))  # Otherwise it was only canceled.
+    if is_declined and order.intent:  # Its operation has answered 202, so the caller does not learn of the failure.
+        fail_debit(order)
+    else:
+        fail(order.pk, order.attempt)
+    if is_declined:
+        count_decline(order.attempt)
 
 
 def record_unexpected_intent(intent: dict[str, Any]) -> None:

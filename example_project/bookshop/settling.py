@@ -58,8 +58,8 @@ def settle_payments() -> None:
             logger.exception("The payment of order %s could not be settled.", order.pk)
 
     for order in Order.objects.filter(status="paying"):
-        # A debit can take two weeks. Without a session or an intent, Stripe cannot be asked at all.
-        limit = timedelta(days=15) if order.session or order.intent else timedelta(days=1)
+        # A debit can take 14 business days. Without a session or an intent, Stripe cannot be asked at all.
+        limit = timedelta(days=21) if order.session or order.intent else timedelta(days=1)
         if now - order.begun_at > limit:
             logger.error("Order %s has been paying since %s. Look its payment up at Stripe.", order.pk, order.begun_at)
 

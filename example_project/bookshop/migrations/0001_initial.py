@@ -2,7 +2,7 @@ import django.db.models.deletion
 from django.conf import settings
 from django.db import migrations, models
 
-import example_project.bookshop.models
+from ..models import make_order_id
 
 
 class Migration(migrations.Migration):
@@ -19,7 +19,7 @@ class Migration(migrations.Migration):
                 (
                     "id",
                     models.CharField(
-                        default=example_project.bookshop.models.make_order_id,
+                        default=make_order_id,
                         max_length=32,
                         primary_key=True,
                         serialize=False,

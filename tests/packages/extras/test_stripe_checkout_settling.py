@@ -56,7 +56,40 @@ def test_the_job_waits_for_a_debit_and_then_records_its_end(shop, caplog, produc
     run_job()
     assert read_status() == status
     assert len(shop.stripe.all("subscription", status="active")) == (product == "club" and succeeds)
-    assert "ERROR" not in caplog.text
+    assert caplog.text.count("ERROR") == (not succeeds)
+
+
+@pytest.mark.parametrize("product", ["book", "club"])
+def test_a_failed_debit_is_reported_once_although_its_events_repeat(shop, caplog, product):
+    session = shop.start(product)
+    shop.stripe.complete(session, "unpaid")
+    shop.stripe.end_debit(session, succeeds=False)
+    for _ in range(2):
+        shop.stripe.change(session, "async_payment_failed")
+        shop.deliver()
+        run_job()
+    assert caplog.text.count(f"The debit of order {Order.objects.get().pk} has failed") == 1
+
+
+def test_a_payment_for_an_order_that_staff_have_marked_as_paid_is_reported_and_ships_nothing(shop, caplog):
+    session = shop.start()
+    Order.objects.update(status="paid")
+    shop.stripe.complete(session)
+    shop.deliver()
+    assert f"was set to paid by hand, but has got the payment {session['id']}" in caplog.text
+    assert not Shipment.objects.exists()
+
+    Order.objects.update(status="paying")
+    run_job()
+    assert (read_status(), Shipment.objects.count()) == ("paid", 1)
+
+
+def test_the_pay_button_of_an_old_tab_leads_to_the_page_of_the_paid_order(shop):
+    session = shop.start()
+    shop.stripe.complete(session)
+    url = f"/bookshop/orders/{Order.objects.get().pk}/pay/"
+    response = shop.browser.post(url, {"_idempotency_key": "the-key-of-the-old-tab"})
+    assert (response["Location"], read_status(), shop.stripe.posts) == (session["success_url"], "paid", ["session"])
 
 
 @pytest.mark.parametrize("fault", ["lost request", "lost answer"])
@@ -82,9 +115,11 @@ def test_an_order_that_stripe_does_not_know_is_logged_and_keeps_no_other_open(sh
     assert "The payment of order 0 could not be settled" in caplog.text
 
 
-def test_the_job_reports_a_debit_that_is_still_open_after_15_days(shop, caplog):
+def test_the_job_reports_a_debit_that_is_still_open_after_21_days(shop, caplog):
     shop.stripe.complete(shop.start(), "unpaid")
-    run_job(days=15, minutes=1)
+    run_job(days=20)
+    assert "has been paying since" not in caplog.text
+    run_job(days=1, minutes=1)
     assert "has been paying since" in caplog.text
 
 

@@ -1,5 +1,6 @@
-"""The guide to Checkout: a month that the shop charges by itself, or that the customer pays."""
+"""The example's bookshop: a month that the shop charges by itself, or that the customer pays."""
 
+from contextlib import contextmanager
 from datetime import timedelta
 from importlib import import_module
 from types import SimpleNamespace
@@ -9,7 +10,9 @@ import pytest
 from django.apps import apps
 from django.core.management import call_command
 from django.db import connection
+from django.db.migrations.loader import MigrationLoader
 from django.db.models import F
+from stripe import StripeError
 
 from django_idempotency.core.errors import KeyReused, OutcomeUnknown
 from django_idempotency.core.states import ClaimVersion
@@ -18,7 +21,7 @@ from django_idempotency.operations import Declined, Happened
 from django_idempotency.recovery.decisions import answer_by_person
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.storage.ages import claims_in_flight
-from django_idempotency.testing.operations import let_time_pass, recover_operations
+from django_idempotency.testing.operations import let_time_pass, recover_operations, run_operation
 from example_project.bookshop.models import Credit, Order, Renewal
 from tests.integration.tasks.test_idempotent_task import worker
 
@@ -85,6 +88,56 @@ def test_a_good_card_after_a_decline_is_charged_once(shop, worker, membership, c
 def test_the_same_card_is_tried_again_after_each_decline(shop, renew):
     assert [renew("declined") for _ in range(3)] == [402] * 3
     assert len(shop.stripe.all("payment_intent")) == 3
+
+
+@pytest.mark.parametrize("has_events", [True, False])
+def test_a_card_is_tried_eight_times_and_reported_and_then_another_card_pays(shop, renew, caplog, has_events):
+    for _ in range(10):
+        assert renew("declined") == 402
+        if has_events:
+            shop.deliver()
+    assert len(shop.stripe.all("payment_intent")) == 8
+    assert caplog.text.count("is not tried again") == 1
+    assert renew("card") == 201
+    assert renew("declined", "2027-02") == 402
+    assert len(shop.stripe.all("payment_intent")) == 10
+
+
+def test_two_bad_cards_in_turn_are_each_tried_eight_times(shop, renew):
+    assert {renew(card) for card in ["declined", "3ds"] * 9} == {402}
+    assert len(shop.stripe.all("payment_intent")) == 16
+
+
+def test_outages_do_not_count_as_declines(shop, renew):
+    for _ in range(8):
+        shop.stripe.faults["payment_intent"] = [error(429)]
+        with pytest.raises(OutcomeUnknown):
+            renew("card")
+        assert [answer.status for answer in recover_operations(after=timedelta(hours=13))] == [402]
+    assert renew("card") == 201
+
+
+def test_each_failed_debit_of_a_saved_account_is_reported_and_counts_as_a_decline(shop, renew, caplog):
+    for _ in range(8):
+        assert renew("sepa") == 202
+        shop.stripe.advance(shop.stripe.all("payment_intent")[-1], "payment_failed")
+        call_command("settle_bookshop")
+        shop.deliver()
+    assert caplog.text.count("The debit of order") == 8
+    assert renew("sepa") == 402
+    assert len(shop.stripe.all("payment_intent")) == 8
+
+
+@pytest.mark.parametrize(("card", "is_reported"), [("declined", False), ("card", True)])
+def test_a_bill_that_staff_mark_as_paid_during_a_lost_answer_stays_paid(shop, renew, caplog, card, is_reported):
+    shop.stripe.faults["payment_intent"] = ["lost answer"]
+    with pytest.raises(OutcomeUnknown):
+        renew(card)
+    Order.objects.update(status="paid")
+    recover_operations()
+    forget_keys(shop)
+    assert (renew("card"), len(shop.stripe.all("payment_intent"))) == (200, 1)
+    assert ("was set to paid by hand" in caplog.text) == is_reported
 
 
 def test_each_month_has_a_bill_of_its_own(shop, renew):
@@ -204,18 +257,32 @@ def test_an_earlier_intent_that_staff_confirm_again_is_credited_and_reported(sho
 
 
 @pytest.fixture
-def run_in_0_7_0(shop, membership, settings, monkeypatch):
-    """Return a function that renews with that release, and then deploys this code and its migration."""
+def deploy(shop, settings, monkeypatch):
+    """Return a context manager in which a release's operations take the place of today's."""
 
-    def run(card):
+    @contextmanager
+    def run(release):
         registry = import_module("django_idempotency.operations.definitions").registry
         deployed = dict(registry)
-        project = Project(settings, monkeypatch, SimpleNamespace(address="127.0.0.1"), shop.stripe, "0.7.0")
+        project = Project(settings, monkeypatch, SimpleNamespace(address="127.0.0.1"), shop.stripe, release)
         try:
-            paste_release(project).renew(order=membership.pk, month="2027-01", customer="cus_1", card=card)
+            yield paste_release(project)
         finally:
             project.client.close()
             registry.update(deployed)
+
+    return run
+
+
+@pytest.fixture
+def run_in_0_7_0(deploy, membership):
+    """Return a function that renews with that release, and then deploys this code and its migration."""
+
+    def run(card):
+        try:
+            with deploy("0.7.0") as released:
+                released.renew(order=membership.pk, month="2027-01", customer="cus_1", card=card)
+        finally:
             BILLING.bill_begun_months(apps, SimpleNamespace(connection=connection))
 
     return run
@@ -236,3 +303,44 @@ def test_a_renewal_that_is_in_flight_at_the_deployment_finishes(shop, renew, run
     assert [answer.status for answer in recover_operations()] == [201]
     assert renew("card") == 201
     assert len(shop.stripe.all("payment_intent")) == Credit.objects.count() == Renewal.objects.count() == 1
+
+
+@pytest.mark.parametrize(("card", "answer", "status"), [("card", 201, "paid"), ("declined", 402, "failed")])
+def test_a_renewal_that_began_under_0_8_0_finishes(shop, deploy, membership, card, answer, status):
+    shop.stripe.faults["payment_intent"] = ["lost answer"]
+    with deploy("0.8.0") as released, pytest.raises(OutcomeUnknown):
+        released.renew(order=membership.pk, month="2027-01", customer="cus_1", card=card)
+    assert [each.status for each in recover_operations()] == [answer]
+    assert (get_bill().status, len(shop.stripe.all("payment_intent"))) == (status, 1)
+
+
+@pytest.mark.parametrize("name", ["pay_order", "start_checkout"])
+def test_a_checkout_that_began_under_0_8_0_finishes(shop, deploy, name):
+    if name == "pay_order":
+        arguments = {"order": Order.objects.create(owner=shop.user, product="book").pk}
+    else:
+        arguments = {"owner": shop.user.pk, "product": "book"}
+    shop.stripe.faults["session"] = ["lost answer"]
+    with deploy("0.8.0") as released, pytest.raises(StripeError):
+        run_operation(getattr(released, name), site="http://testserver/", **arguments)
+    assert [each.status for each in recover_operations()] == [303]
+    assert [each["id"] for each in shop.stripe.all("checkout.session")] == [Order.objects.get().session]
+
+
+def test_a_prompt_charge_that_began_under_0_8_0_finishes(shop, deploy):
+    order = Order.objects.create(owner=shop.user, product="book")
+    shop.stripe.faults["capture"] = ["lost answer"]
+    with deploy("0.8.0") as released, pytest.raises(StripeError):
+        run_operation(released.charge_promptly, order=order.pk, customer="cus_1", card="card")
+    assert [each.status for each in recover_operations()] == [201]
+    assert [each["id"] for each in shop.stripe.all("payment_intent")] == [Order.objects.get().paid_by]
+
+
+@pytest.mark.parametrize("migration", ["0003_attempt", "0005_bill_begun_months"], ids=["0.7.0", "0.8.0"])
+def test_the_models_of_an_earlier_release_go_on_writing(shop, migration):
+    released = MigrationLoader(None).project_state(("bookshop", migration)).apps
+    order = released.get_model("bookshop", "Order").objects.create(owner_id=shop.user.pk, product="club")
+    released.get_model("bookshop", "Renewal").objects.create(order=order, month="2027-01")
+    order.status = "paid"
+    order.save()
+    assert Order.objects.values_list("status", "failures", "intent").get() == ("paid", 0, "")

@@ -7,13 +7,13 @@ from django.core.management.base import BaseCommand
 
 
 class Command(BaseCommand):
-    help = "Asks Stripe for each open payment of the bookshop. Run it every ten minutes, and daily with --invoices."
+    help = "Asks Stripe for each open payment of the bookshop. Run it every hour, and daily with --invoices."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--invoices", action="store_true", help="Also record the paid invoices of subscriptions.")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        from example_project.bookshop import settling  # The rest of the example runs without the extra "stripe".
+        from ... import settling  # The rest of the example runs without the extra "stripe".
 
         settling.settle_payments()
         if options["invoices"]:

@@ -235,7 +235,8 @@ def paste_release(project):
     project.monkeypatch.delitem(functions._functions, "bookshop.renew")
     project.settings.STRIPE_API_KEY, project.settings.STRIPE_URL = "sk_test_none", project.stripe.url
     project.monkeypatch.setattr("celery.shared_task", lambda **options: lambda function: function)
-    project.add("models", import_module("example_project.bookshop.models"))
+    for name in ("models", "account", "settling"):
+        project.add(name, import_module(f"example_project.bookshop.{name}"))
     project.paste("orders", project.read("example_project/bookshop/orders.py"))
     return project.paste("checkout", project.read("example_project/bookshop/checkout.py"))
 
@@ -247,6 +248,4 @@ FAILING = [
 ]
 PLAYED = {
     ("docs/how-to/stripe-checkout.md", "bookshop.pay_order"),
-    ("docs/how-to/stripe-checkout.md", "bookshop.renew"),
-    ("docs/how-to/stripe-checkout.md", "bookshop.charge_promptly"),
 }
