@@ -5,11 +5,15 @@ A customer who reloads the page sends a new key, so the order itself must allow 
 
 from __future__ import annotations
 
+import logging
+
 from django.db import transaction
 from django.utils import timezone
 
 from . import ledger
 from .models import Account, Order, Transfer
+
+logger = logging.getLogger(__name__)
 
 
 def begin(order_id: str, attempt: str) -> int | None:
@@ -23,7 +27,12 @@ def begin(order_id: str, attempt: str) -> int | None:
 @transaction.atomic
 def book(order_id: str, charge_id: str) -> dict[str, str]:
     """Mark the order as paid, credit the shop, and return the body of the response."""
-    Order.objects.filter(pk=order_id).update(status=Order.Status.PAID, charge=charge_id)
+    # An order that somebody has reopened is booked too, so that it cannot be paid again.
+    unpaid = Order.objects.filter(pk=order_id, status__in=[Order.Status.OPEN, Order.Status.PAYING])
+    if not unpaid.update(status=Order.Status.PAID, charge=charge_id):
+        logger.error("Order %s was changed during its payment %s, which is not booked.", order_id, charge_id)
+        return {"status": "paid"}
+
     order = Order.objects.get(pk=order_id)
     external = Account.objects.house(Account.Kind.EXTERNAL, Order.CURRENCY)
     revenue = Account.objects.house(Account.Kind.REVENUE, Order.CURRENCY)

@@ -50,6 +50,12 @@ class PaymentTests(TestCase):
         operations.reopen(self.order.pk, "old")
         self.assertEqual(Order.objects.get().status, "paying")
 
+    def test_a_late_charge_is_logged_and_leaves_a_canceled_order_canceled(self):
+        Order.objects.update(status="canceled")
+        with self.assertLogs("payments.operations", "ERROR"):
+            operations.book(self.order.pk, "ch_1")
+        self.assertEqual(Order.objects.get().status, "canceled")
+
     def test_the_order_of_another_user_is_not_found(self):
         self.client.force_login(User.objects.create(username="bob"))
         url = f"/api/orders/{self.order.pk}/pay/"
@@ -71,7 +77,7 @@ grep -x OK tests.log
 ```
 
 ```text
-Ran 5 tests in …
+Ran 6 tests in …
 OK
 ```
 """

@@ -522,6 +522,30 @@ class TestBilling:
         assert "authorised already\n" in self.bill()
         assert self.count_charges(control) == 1
 
+    def bill_daily(self, days):
+        for _ in range(days):
+            self.bill()
+            CardPayment.objects.update(settled_at=timezone.now() - timedelta(days=2))
+
+    @pytest.mark.wide
+    def test_after_eight_declines_an_error_is_logged_and_only_another_card_is_tried(self, control, caplog):
+        subscription = SubscriptionFactory(card="declined")
+        self.bill_daily(9)
+        assert (CardPayment.objects.count(), caplog.text.count("needs another card")) == (8, 1)
+        subscription.card = "good"
+        subscription.save()
+        assert "authorised\n" in self.bill()
+
+    @pytest.mark.wide
+    def test_attempts_that_never_reached_the_processor_do_not_count_as_declines(self, control):
+        subscription = SubscriptionFactory()
+        reference = f"subscription {subscription.pk}, 2026-12"
+        for _ in range(8):
+            payment = cards.reserve(subscription.account_id, subscription.amount, reference=reference)
+            cards.cancel(payment.pk, {}, CardPayment.Status.DECLINED)
+        CardPayment.objects.update(settled_at=timezone.now() - timedelta(days=2))
+        assert "authorised\n" in self.bill()
+
     def test_what_is_no_month_is_refused(self):
         for month in ("2026-13", "12", "december"):
             with pytest.raises(CommandError, match="a month is"):
