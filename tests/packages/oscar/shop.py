@@ -2,8 +2,11 @@
 
 import gc
 import os
+import re
 import signal
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from decimal import Decimal
 from functools import partial
@@ -20,6 +23,7 @@ from celery.app.trace import build_tracer
 from django.apps import apps
 from django.contrib.auth.models import User
 from django.core.management import call_command
+from django.db import connection
 from django.http import HttpResponse
 from django.test import Client
 from django.urls import include, path
@@ -53,10 +57,34 @@ def paste(name, words, stand_in):
     return module
 
 
+def read_capture_method():
+    """Return what the guide's script passes to ``stripe.elements()``."""
+    return re.search(r'captureMethod: "(\w+)"', find_recipe(GUIDE, "stripe.elements(", language="javascript"))[1]
+
+
+def make_wallet_view(view):
+    class WalletReturnView(view):
+        """The customer comes back from a wallet's site. The basket was frozen when they left."""
+
+        def get_pre_conditions(self, request):
+            return []
+
+        def get_skip_conditions(self, request):
+            return []
+
+        def post(self, request, pk):
+            basket = Basket.objects.get(pk=pk)
+            basket.strategy = request.strategy
+            return self.submit(**self.build_submission(basket=basket))
+
+    return WalletReturnView
+
+
 def make_urls(view):
     urls = ModuleType("urls")
     urls.urlpatterns = [
         path("checkout/preview/", view.as_view(preview=True)),
+        path("wallet/<int:pk>/", make_wallet_view(view).as_view(preview=True)),
         path("i18n/", include("django.conf.urls.i18n")),
         path("", include(apps.get_app_config("oscar").urls[0])),
     ]
@@ -109,6 +137,12 @@ def sweep_and_work():
     work()
 
 
+def is_a_lock_awaited():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1 FROM pg_locks WHERE pg_backend_pid() = ANY(pg_blocking_pids(pid))")
+        return cursor.fetchone() is not None
+
+
 class Visit:
     """A customer with one product in the basket, on the preview page."""
 
@@ -122,6 +156,7 @@ class Visit:
         self.browser.get("/checkout/shipping-method/")
         self.basket = Basket.open.get(owner=self.user)
         self.orders = Order.objects.filter(user=self.user)
+        self.page = PREVIEW
 
     def make_product(self):
         kind, _ = ProductClass.objects.get_or_create(name="Book", requires_shipping=False)
@@ -132,8 +167,12 @@ class Visit:
         )
         return product
 
+    def leave_for_a_wallet(self):
+        self.basket.freeze()
+        self.page = f"/wallet/{self.basket.pk}/"
+
     def post(self, token):
-        return self.browser.post(PREVIEW, {"action": "place_order", "token": token})
+        return self.browser.post(self.page, {"action": "place_order", "token": token})
 
     def press(self, token="card", kill=""):
         return run_in_fork(partial(self.post, token), kill)
@@ -155,6 +194,28 @@ class Visit:
 
         patched = patch.object(PaymentDetailsView, "build_submission", wait_for_the_others)
         return send_in_workers(post, len(tokens), "")
+
+    def press_during(self, other_tab):
+        """While Stripe is asked, the other tab runs until it ends or waits for the basket."""
+        intents = sys.modules["checkout.views"].intents
+        create = intents.create
+        runs = []
+
+        def run_other_tab():
+            try:
+                other_tab()
+            finally:
+                connection.close()
+
+        def create_slowly(params):
+            runs.append(pool.submit(run_other_tab))
+            while not runs[0].done() and not is_a_lock_awaited():
+                time.sleep(0.01)
+            return create(params)
+
+        with ThreadPoolExecutor() as pool, patch.object(intents, "create", create_slowly):
+            self.post("card")
+        runs[0].result()
 
     def run_tasks(self, kill=""):
         run_in_fork(work, kill)

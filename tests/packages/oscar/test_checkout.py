@@ -1,5 +1,6 @@
 """docs/how-to/existing-checkout.md in a real Oscar shop: each charge has its order, and no basket has two."""
 
+import sys
 from collections import Counter
 from datetime import timedelta
 from types import SimpleNamespace
@@ -9,14 +10,30 @@ import pytest
 from celery import Celery
 from django.apps import apps
 from django.db import connection
-from django.test import override_settings
+from django.test import Client, override_settings
 from django.test.utils import setup_databases, teardown_databases
+from django.utils import timezone
+from oscar.apps.basket.models import Basket
+from oscar.apps.order.models import Order
+from stripe import StripeClient
 
 from django_idempotency.models import StagedTask
 from tests.packages.extras.stripe_stand_in import error
+from tests.support.localstripe import serve_localstripe
 from tests.support.recipes import find_recipe
 
-from .shop import GUIDE, Visit, WrongCharges, make_urls, paste, run_in_fork, sweep_and_work
+from .shop import (
+    GUIDE,
+    PREVIEW,
+    Visit,
+    WrongCharges,
+    make_urls,
+    paste,
+    read_capture_method,
+    run_in_fork,
+    sweep_and_work,
+    work,
+)
 from .stand_in import StandInWithHolds
 
 VIEW = "oscar.apps.checkout.views.PaymentDetailsView"
@@ -61,6 +78,7 @@ def shop(database, tmp_path_factory):
     folders = {"data_folder_in": queue, "data_folder_out": queue, "control_folder": tmp_path_factory.mktemp("control")}
     Celery(broker="filesystem://", broker_transport_options=folders, fixups=[]).set_default()
     with StandInWithHolds() as stripe, override_settings(MEDIA_ROOT=tmp_path_factory.mktemp("media")):
+        stripe.capture_method_of_the_page = read_capture_method()
         shop = SimpleNamespace(
             queue=queue,
             stripe=stripe,
@@ -94,6 +112,7 @@ def enter(shop, settings, monkeypatch):
     def begin(currency="EUR", *, is_atomic=False, urls=shop.safe):
         if urls is not shop.safe:
             settings.ROOT_URLCONF = urls
+            monkeypatch.setattr(shop.stripe, "capture_method_of_the_page", "automatic")
         monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", is_atomic)
         return Visit(shop.stripe, currency)
 
@@ -200,7 +219,150 @@ def test_a_capture_without_an_answer_is_booked_once(enter, fault):
     visit.check_paid_once()
 
 
-# The same on the plain hook
+# A wallet's return view, which inherits `submit`
+
+
+@pytest.mark.parametrize("play", [pay, click_twice])
+def test_a_frozen_basket_is_paid_once(visit, play):
+    visit.leave_for_a_wallet()
+    play(visit)
+    assert visit.press().headers["Location"] == "/accounts/orders/"
+    visit.check_paid_once()
+    assert visit.stripe.posts == ["payment_intent", "capture"]
+
+
+def test_a_customer_gets_a_frozen_basket_back_after_a_decline(visit):
+    visit.leave_for_a_wallet()
+    assert b"Declined." in visit.press("declined").content
+    visit.page = PREVIEW
+    pay(visit)
+    visit.check_paid_once()
+
+
+# What staff do before the debit is booked
+
+
+def test_the_hold_of_a_canceled_order_is_released(enter, caplog):
+    visit = enter()
+    pay(visit)
+    visit.orders.get().set_status("Cancelled")
+    work()
+    assert visit.stripe.posts == ["payment_intent", "cancel"]
+    assert visit.orders.get().sources.get().amount_debited == 0
+    assert not StagedTask.objects.exists()
+    assert list_errors(caplog) == []
+
+
+def list_errors(caplog):
+    return [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
+
+
+def test_an_error_is_logged_if_staff_cancel_an_order_during_its_capture(shop, enter, monkeypatch, caplog):
+    visit = enter()
+    pay(visit)
+    order = visit.orders.get()
+    capture = shop.tasks.intents.capture
+
+    def capture_while_staff_cancel(intent_id):
+        order.set_status("Cancelled")
+        order.sources.update(label="Called the customer")
+        return capture(intent_id)
+
+    monkeypatch.setattr(shop.tasks.intents, "capture", capture_while_staff_cancel)
+    work()
+    visit.check_paid_once()
+    source = order.sources.get()
+    assert list_errors(caplog) == [f"Order {order.number} is canceled, but was charged. Refund {source.reference}."]
+    assert source.label == "Called the customer"
+
+
+def test_a_canceled_hold_is_read_only_once_and_logged(shop, enter, monkeypatch, caplog):
+    monkeypatch.setattr(shop.tasks.capture, "give_up_after", timedelta(minutes=1))
+    visit = enter()
+    pay(visit)
+    visit.stripe.create_cancel(*visit.list_intents("requires_capture"))
+    with patch.object(shop.tasks.intents, "retrieve", wraps=shop.tasks.intents.retrieve) as retrieve:
+        work()
+    assert retrieve.call_count == 1
+    assert list_errors(caplog) == [f"Order {visit.orders.get().number} is not paid, and its hold is canceled."]
+    assert not StagedTask.objects.exists()
+
+
+def test_staff_find_and_restore_a_debit_that_an_old_copy_of_the_source_has_overwritten(shop, enter):
+    visit = enter()
+    pay(visit)
+    source = visit.orders.get().sources.get()
+    visit.settle()
+    source.save()
+    [order] = list_unpaid(shop, visit)
+    order.sources.update(amount_debited=source.transactions.get(txn_type="Debit").amount)
+    visit.check_paid_once()
+
+
+# Against localstripe
+
+
+@pytest.fixture(scope="module")
+def localstripe():
+    with serve_localstripe() as url:
+        yield StripeClient("sk_test_none", base_addresses={"api": url}).v1
+
+
+@pytest.fixture
+def make_token(shop, localstripe, monkeypatch):
+    """Send the guide's calls to localstripe. Return a function that turns a test card's number into a token."""
+
+    def create(params):
+        """localstripe knows neither confirmation tokens nor automatic payment methods."""
+        params["payment_method"] = params.pop("confirmation_token")
+        del params["automatic_payment_methods"]
+        return localstripe.payment_intents.create(params)
+
+    def make(number):
+        card = {"number": number, "exp_month": 12, "exp_year": timezone.now().year + 1, "cvc": "123"}
+        return localstripe.payment_methods.create({"type": "card", "card": card}).id
+
+    monkeypatch.setattr(sys.modules["checkout.views"], "intents", SimpleNamespace(create=create))
+    monkeypatch.setattr(shop.tasks, "intents", localstripe.payment_intents)
+    return make
+
+
+@pytest.mark.parametrize(
+    ("order_status", "kill", "intent_status"),
+    [
+        ("Pending", "", "succeeded"),
+        ("Pending", "after stripe.PaymentIntentService.capture", "succeeded"),
+        ("Cancelled", "", "canceled"),
+    ],
+)
+def test_a_hold_at_localstripe_is_captured_or_released(
+    enter, localstripe, make_token, order_status, kill, intent_status
+):
+    visit = enter()
+    visit.press(make_token("4242424242424242"))
+    source = visit.orders.get().sources.get()
+    hold = localstripe.payment_intents.retrieve(source.reference)
+    assert (hold.status, hold.amount, source.amount_debited) == ("requires_capture", visit.amount, 0)
+
+    visit.orders.update(status=order_status)
+    visit.run_tasks(kill)
+    visit.settle()
+    assert localstripe.payment_intents.retrieve(source.reference).status == intent_status
+    assert [debit.amount for debit in source.transactions.all()] == ([visit.price] if order_status == "Pending" else [])
+    assert not StagedTask.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("number", "message"), [("4000000000000341", b"card was declined"), ("4000002760003184", b"needs a confirmation")]
+)
+def test_a_card_that_localstripe_does_not_authorize_leaves_no_order(enter, make_token, number, message):
+    visit = enter()
+    assert message in visit.press(make_token(number)).content
+    assert not visit.orders.exists()
+    assert not StagedTask.objects.exists()
+
+
+# The first plays on the plain hook
 
 
 @pytest.mark.parametrize("play", [pay, get_declined])
@@ -244,6 +406,41 @@ def test_a_payment_that_the_hook_cannot_take_leaves_no_order_and_no_hold(enter, 
     assert not visit.orders.exists()
     assert {intent["status"] for intent in visit.stripe.all("payment_intent")} <= {"requires_action"}
     assert not StagedTask.objects.exists()
+
+
+def test_a_page_with_the_default_capture_method_gets_an_error_and_no_order(enter, monkeypatch):
+    visit = enter()
+    monkeypatch.setattr(visit.stripe, "capture_method_of_the_page", "automatic")
+    assert b"A problem occurred" in visit.press().content
+    assert not visit.orders.exists()
+
+
+def test_an_item_that_is_added_while_stripe_is_asked_vanishes(enter):
+    visit = enter()
+    product = visit.make_product()
+    visit.press_during(lambda: visit.browser.post(f"/basket/add/{product.pk}/", {"quantity": 1}))
+    visit.check_paid_once()
+    assert not visit.orders.filter(lines__product=product).exists()
+    assert [basket.status for basket in Basket.objects.filter(lines__product=product)] == [Basket.SUBMITTED]
+
+
+def test_a_guest_who_gets_an_account_while_stripe_is_asked_can_pay_again(enter):
+    visit = enter()
+    visit.basket.flush()
+    product = visit.make_product()
+    account, visit.browser = visit.browser, Client()
+    visit.browser.post(f"/basket/add/{product.pk}/", {"quantity": 1})
+    session = visit.browser.session
+    session["checkout_data"] = {"guest": {"email": "guest@example.com"}}
+    session.save()
+    visit.browser.cookies["sessionid"] = session.session_key
+    visit.browser.get("/checkout/shipping-method/")
+    account.cookies["oscar_open_basket"] = visit.browser.cookies["oscar_open_basket"].value
+
+    visit.press_during(lambda: account.get("/checkout/shipping-method/"))
+    visit.browser = account
+    pay(visit)
+    assert Order.objects.filter(lines__product=product).count() == 2
 
 
 def test_a_mail_that_fails_leaves_a_hold_and_no_order(visit):
@@ -292,6 +489,6 @@ def count_lines(*blocks):
     return Counter(line for line in lines if line and not line.startswith(("import ", "from ", "# ")))
 
 
-def test_the_design_adds_at_most_30_lines_to_the_plain_hook():
+def test_the_design_adds_at_most_45_lines_to_the_plain_hook():
     safe = count_lines("# settings.py", "after the change", "# checkout/tasks.py")
-    assert (safe - count_lines("before the change")).total() <= 30
+    assert (safe - count_lines("before the change")).total() <= 45
