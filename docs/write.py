@@ -374,8 +374,11 @@ def _markdown(text: str) -> str:
     return re.sub(r":\w+:`~?([^`]+)`", r"`\1`", cleandoc(text)).replace("``", "`")
 
 
-def code(path: str, name: str = "") -> str:
-    """A function or a class from a file, or what stands there between two comments."""
+def code(path: str, name: str = "", target: str = "") -> str:
+    """A function or a class from a file, or what stands there between two comments.
+
+    :param target: the reader's file, at whose end the code belongs.
+    """
     text = (PROJECT / path).read_text(encoding="utf-8")
     if name:
         (found,) = (each for each in ast.parse(text).body if getattr(each, "name", "") == name)
@@ -383,14 +386,9 @@ def code(path: str, name: str = "") -> str:
         text = "\n".join(text.splitlines()[first - 1 : found.end_lineno])
     else:
         text = text.partition("# What the guide shows begins here.")[2].partition("# And here it ends.")[0]
+    if target:
+        text = f"# {target}, at the end\n{text}"
     return f"```python\n{text.strip()}\n```"
-
-
-def readme(words: str) -> str:
-    """The Python block of the README that has these words."""
-    blocks = re.findall(r"^```python\n.*?^```$", (PROJECT / "README.md").read_text("utf-8"), re.MULTILINE | re.DOTALL)
-    (found,) = (str(block) for block in blocks if words in block)
-    return found
 
 
 def space() -> str:
@@ -423,7 +421,6 @@ PARTS: dict[str, Callable[..., str]] = {
     "api": api,
     "brief": brief,
     "code": code,
-    "readme": readme,
     "space": space,
     "on-screen": on_screen,
 }

@@ -115,11 +115,15 @@ STRIPE_API_KEY = env.str("STRIPE_API_KEY", default="")
 STRIPE_WEBHOOK_SECRET = env.str("STRIPE_WEBHOOK_SECRET", default="")
 STRIPE_URL = env.str("STRIPE_URL", default="https://api.stripe.com")
 if STRIPE_API_KEY:
+    from celery.schedules import crontab
+
     # These jobs settle payments whose customer has left, or whose events were lost. Let cron run `settle_bookshop`.
-    CELERY_IMPORTS = ["example_project.storefront.jobs"]
-    CELERY_BEAT_SCHEDULE["check payments"] = {"task": "shop.check_payments", "schedule": 600}
-    CELERY_BEAT_SCHEDULE["check reversals"] = {"task": "shop.check_reversals", "schedule": 6 * 3600}
-    CELERY_BEAT_SCHEDULE["check marketplace"] = {"task": "marketplace.check_payments", "schedule": 600}
+    # They run seldom, because Stripe limits the reads for each transaction.
+    CELERY_IMPORTS = ["example_project.storefront.jobs", "example_project.storefront.invoices"]
+    CELERY_BEAT_SCHEDULE["check payments"] = {"task": "shop.check_payments", "schedule": crontab(minute=20)}
+    CELERY_BEAT_SCHEDULE["check reversals"] = {"task": "shop.check_reversals", "schedule": crontab(hour=3, minute=40)}
+    CELERY_BEAT_SCHEDULE["check invoices"] = {"task": "shop.check_invoices", "schedule": crontab(minute=30)}
+    CELERY_BEAT_SCHEDULE["check marketplace"] = {"task": "marketplace.check_payments", "schedule": crontab(minute=50)}
 
 # By default, receipts are printed to the console.
 MAIL_BACKEND = env.str("MAIL_BACKEND", default="django.core.mail.backends.console.EmailBackend")

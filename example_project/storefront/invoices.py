@@ -1,4 +1,4 @@
-"""The periodic job for the operation in the README."""
+"""The periodic job for the operation ``collect``."""
 
 # What the guide shows begins here.
 # shop/tasks.py, at the end

@@ -10,6 +10,7 @@ class Order(models.Model):
     items = models.JSONField()
     amount = models.PositiveIntegerField(help_text="In euro cents.")
     status = models.CharField(max_length=10, default="open", help_text="open, paid or canceled")
+    is_invoice = models.BooleanField(default=False, db_default=False, help_text="Its owner cannot change or cancel it.")
 
     def __str__(self) -> str:
         return f"Order {self.pk}"
@@ -22,6 +23,7 @@ class Payment(models.Model):
     intent = models.CharField(max_length=255, blank=True, db_index=True, help_text="The id at Stripe.")
     status = models.CharField(max_length=10, default="open", help_text="open, booked or disputed")
     tried_at = models.DateTimeField(default=timezone.now, help_text="When its latest attempt began.")
+    is_processing = models.BooleanField(default=False, db_default=False, help_text="As Stripe last said.")
 
     def __str__(self) -> str:
         return f"The payment of order {self.order_id}"
@@ -51,3 +53,13 @@ class Invoice(models.Model):
 
     def __str__(self) -> str:
         return f"Invoice {self.pk}"
+
+
+class CardTry(models.Model):
+    """A charge of a saved card that has reached the customer's bank."""
+
+    debt = models.CharField(max_length=50, db_index=True, help_text="Such as: Invoice 7")
+    card = models.CharField(max_length=255, help_text="The id of the saved card at Stripe.")
+
+    def __str__(self) -> str:
+        return f"A try to collect {self.debt}"

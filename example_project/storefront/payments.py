@@ -44,6 +44,7 @@ def refresh(order: Order, *, cancel: bool = False) -> stripe.PaymentIntent | Non
     if payment is None:
         return None
     intent = intents.retrieve(payment.intent)
+    report_failed_debit(payment, intent)
     is_outdated = order.status != "open" or order.amount != intent.amount
     if intent.status in WAITS_FOR_CUSTOMER and (cancel or is_outdated):
         with suppress(stripe.InvalidRequestError):  # The customer was faster, or the method cannot be canceled.
@@ -55,6 +56,13 @@ def refresh(order: Order, *, cancel: bool = False) -> stripe.PaymentIntent | Non
     if intent.status == "succeeded":
         book(order, intent.amount)
     return intent
+
+
+def report_failed_debit(payment: Payment, intent: stripe.PaymentIntent) -> None:
+    """The customer sees a card's decline at once, but has left long before a debit fails."""
+    if payment.is_processing and intent.status not in ("processing", "succeeded"):
+        logger.error("%s has failed at the customer's bank.", payment)
+    Payment.objects.filter(pk=payment.pk).update(is_processing=intent.status == "processing")
 
 
 def book(order: Order, amount: int) -> None:

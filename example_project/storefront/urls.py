@@ -1,4 +1,4 @@
-from . import refunds, saved_cards  # noqa: F401 - the sweeper finds their operations through the URLs
+from . import collecting, refunds, saved_cards  # noqa: F401 - the sweeper finds their operations through the URLs
 
 # isort: split
 

@@ -75,6 +75,8 @@ class OrderViewSet(viewsets.ViewSet):
     @transaction.atomic
     def change(self, **fields: Any) -> Response:
         order = self.lock_own_order()
+        if order.is_invoice:
+            return Response({"detail": "An invoice cannot be changed or canceled."}, status=409)
         payments.refresh(order, cancel=True)
         if not payments.can_begin(order):
             return Response({"detail": "This order is not open, or is being paid."}, status=409)

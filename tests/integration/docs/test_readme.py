@@ -1,5 +1,10 @@
 """The examples of the README and of the manual's first page, as they are printed there."""
 
+import sys
+from datetime import timedelta
+from types import SimpleNamespace
+from unittest.mock import patch
+
 import pytest
 from django.contrib.auth.models import Group, User
 from rest_framework import serializers
@@ -7,7 +12,9 @@ from rest_framework.response import Response
 from rest_framework.test import APIRequestFactory, force_authenticate
 from rest_framework.views import exception_handler
 
-from django_idempotency import tasks
+from django_idempotency import IdempotencyError, functions, tasks
+from django_idempotency.recovery.sweeping import load_operations
+from django_idempotency.testing import recover_operations
 from tests.support.recipes import find_recipe, run_recipe
 from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of
 
@@ -77,6 +84,27 @@ def test_as_the_readme_says_a_returned_refusal_is_final_and_a_raised_validation_
     first = post()
     Charges.funds = 100
     assert [first, post()] == statuses
+
+
+@pytest.mark.wide
+@pytest.mark.usefixtures("committed")
+def test_the_operation_of_the_readme_opens_one_ticket_although_an_answer_is_lost(monkeypatch):
+    tickets = {}
+
+    def open_ticket(subject, *, key, timeout):
+        if key in tickets:
+            return tickets[key]
+        tickets[key] = {"subject": subject}
+        raise TimeoutError
+
+    monkeypatch.setitem(sys.modules, "shop", SimpleNamespace(helpdesk=SimpleNamespace(open=open_ticket)))
+    with patch.dict(load_operations()), patch.dict(functions._functions):
+        recipe = run_recipe(README, "@operation", __package__="shop")
+        with pytest.raises(IdempotencyError):
+            recipe.report_damage(order_id=7)
+        (swept,) = recover_operations(after=timedelta(minutes=5))
+        repeated = recipe.report_damage(order_id=7)
+    assert [swept.data] == [repeated.data] == list(tickets.values()) == [{"subject": "Order 7 has arrived damaged"}]
 
 
 NEW_PROJECT = """

@@ -29,7 +29,7 @@ def imported_shop():
             import_module("example_project.bookshop.urls")
             import_module("example_project.marketplace.urls")
             import_module("example_project.storefront.urls")
-            apps = ("bookshop.", "marketplace.", "shop.refund", "shop.charge_saved_card")
+            apps = ("bookshop.", "marketplace.", "shop.refund", "shop.collect", "shop.charge_saved_card")
             operations = {name: each for name, each in registry.items() if name.startswith(apps)}
         yield server, operations
 

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.full
 
 PLAYED = {entry for module in MODULES for entry in module.PLAYED}
 MOVE_NO_MONEY = {
+    ("README.md", "shop.report_damage"): "It opens a ticket at a helpdesk.",
     ("docs/how-to/async.md", "shop.open_ticket"): "It opens a ticket at a helpdesk.",
     ("docs/how-to/change-an-operation.md", "shop.ship"): "It asks a warehouse to pack a parcel.",
     ("docs/how-to/outcomes.md", "shop.order_in_advance"): "It places an order, and makes no call.",

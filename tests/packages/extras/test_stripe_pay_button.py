@@ -1,5 +1,6 @@
 """The guide to Stripe: one intent for each order, its refunds and disputes, and a saved card beside it."""
 
+import sys
 from datetime import date, timedelta
 from uuid import uuid4
 
@@ -8,13 +9,14 @@ from django.contrib.auth.models import User
 from django.core import mail
 from django.db import connection
 from django.db.models import F
+from django.urls import reverse
 from django.utils import timezone
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.sending import send_in_threads
 from example_project.storefront.models import Order, Payment, Refund
-from tests.support.recipes import find_recipe
+from tests.support.recipes import run_recipe
 from tests.support.walkthrough import REPOSITORY
 
 from .bookshop_fixtures import shop
@@ -252,13 +254,16 @@ def test_the_job_cancels_a_3_d_secure_that_was_left_seven_days_after_the_last_pr
     assert (store.intents, Payment.objects.count(), store.pay()) == (["canceled"], 0, 202)
 
 
-def test_a_debit_that_hangs_is_found_by_the_query_for_staff_and_reported_by_the_job(store, caplog):
-    names = {"find_open_payments": load("payments").find_open_payments, "timezone": timezone, "timedelta": timedelta}
-    query = find_recipe("stripe.md", "find_open_payments().filter(tried_at")
+def test_a_debit_that_hangs_is_found_by_the_query_for_staff_and_reported_by_the_job(store, caplog, monkeypatch):
+    monkeypatch.setitem(sys.modules, "shop.payments", load("payments"))
+
+    def list_overdue_orders():
+        return [payment.order_id for payment in run_recipe("stripe.md", "overdue =").overdue]
+
     store.pay("sepa")
-    assert not eval(query, names)
+    assert list_overdue_orders() == []
     store.run_jobs(after_days=22)
-    assert ([payment.order_id for payment in eval(query, names)], store.intents) == ([store.pk], ["processing"])
+    assert (list_overdue_orders(), store.intents) == ([store.pk], ["processing"])
     assert "has been open for 22 days" in caplog.text
 
 
@@ -365,3 +370,78 @@ def test_the_declined_intent_of_a_saved_card_is_reported_if_somebody_confirms_it
     store.stripe.confirm(store.intent, "card")
     store.deliver()
     assert "no order has it" in caplog.text
+
+
+def test_the_owner_of_an_invoice_can_pay_it_but_neither_cancel_it_nor_make_it_free(store):
+    Order.objects.update(is_invoice=True)
+    assert [store.browser.delete(store.url).status_code, store.change("sample"), store.pay(amount=0)] == [409] * 3
+    assert (store.pay("card"), store.show(), store.intent["amount"]) == (202, ("paid", None), 5000)
+
+
+def test_a_dead_saved_card_is_tried_eight_times_and_reported_and_a_new_card_pays(store, caplog):
+    assert [store.charge("declined", day) for day in range(1, 10)] == [402] * 8 + [409]
+    assert (len(store.intents), caplog.text.count("is unpaid after 8 tries")) == (8, 1)
+    assert store.charge("card", day=10) == 201
+
+
+def test_a_saved_debit_that_keeps_failing_is_tried_eight_times_and_each_failure_is_reported(store, caplog):
+    for day in range(1, 9):
+        assert store.charge("sepa", day) == 202
+        store.stripe.advance(store.intent, "payment_failed")
+        store.run_jobs(after_days=8)
+    assert (store.charge("sepa", day=9), caplog.text.count("has failed at the customer's bank")) == (409, 8)
+
+
+@pytest.mark.parametrize(("end", "errors"), [("payment_failed", 1), ("canceled", 1), ("succeeded", 0)])
+def test_a_debit_that_fails_after_the_page_has_promised_a_receipt_is_reported_once(store, caplog, end, errors):
+    store.pay("sepa")
+    assert store.show() == ("open", "processing")
+    store.stripe.advance(store.intent, end)
+    store.run_jobs()
+    store.run_jobs()
+    assert caplog.text.count("has failed at the customer's bank") == errors
+
+
+def test_a_decline_that_the_customer_has_seen_is_not_reported(store, caplog):
+    store.pay("declined")
+    store.run_jobs()
+    assert "ERROR" not in caplog.text
+
+
+def test_a_refund_of_an_inquiry_in_the_dashboard_is_recorded(paid):
+    paid.stripe.dispute(paid.intent, "warning_needs_response")
+    paid.stripe.create_refund({"payment_intent": paid.intent["id"]})
+    paid.deliver()
+    assert list_refunds() == [(5000, "pending")]
+
+
+def test_as_the_guide_warns_a_reload_after_a_lost_answer_lifts_both_guards_without_a_sweep(paid):
+    paid.stripe.faults["refund"] = ["lost answer"]
+    assert paid.refund(seen=0) == 503
+    seen = paid.browser.get(f"{paid.url}refunds/").json()["seen"]
+    assert (paid.refund(seen), len(paid.stripe.all("refund"))) == (202, 2)
+
+
+def decide_that_the_call_failed(store):
+    User.objects.update(is_superuser=True)
+    waiting = IdempotencyKey.objects.filter(lease_expires_at__isnull=False)
+    url = reverse("admin:django_idempotency_idempotencykey_failed", args=[waiting.get().pk])
+    form = store.browser.get(url).context["form"]
+    response = store.browser.post(url, {**form.initial, "result": "{}", "reason": "The key is restricted."})
+    assert response.status_code == 302
+
+
+def mark_the_row_as_failed(store):
+    Refund.objects.update(status="failed")
+
+
+@pytest.mark.parametrize(("end", "refunds"), [(decide_that_the_call_failed, 1), (mark_the_row_as_failed, 2)])
+def test_as_the_guide_warns_only_a_decision_ends_a_refund_that_waits_for_a_mended_key(paid, end, refunds):
+    paid.stripe.faults["refund"] = [error(403)] * 100
+    assert paid.refund(seen=0) == 503
+    end(paid)
+    assert list_refunds() == [(1000, "failed")]
+    paid.stripe.create_refund({"payment_intent": paid.intent["id"], "amount": 1000})
+    paid.stripe.faults.clear()
+    recover_operations(after=timedelta(minutes=5))
+    assert len(paid.stripe.all("refund")) == refunds

@@ -1,4 +1,4 @@
-"""The operation in the README, and the one that the README of 0.7.0 had."""
+"""The operation `collect` of the guide to Stripe, and the one that the README of 0.7.0 had."""
 
 from dataclasses import dataclass
 from datetime import date, timedelta
@@ -37,13 +37,12 @@ class Invoices(Shop):
 
 def paste_readme(project):
     project.use_the_stand_in_for_stripe()
-    project.app.models.Invoice = Invoice
     return project.paste("operations", project.find_block("README.md", "@operation"), save_payment=lambda *_: None)
 
 
-def invoice_in_the_readme(project):
+def invoice(project):
     options = {"model": Invoice, "has_orders": False, "cards": ("good", "declined", "declined", "3ds", "slow")}
-    return Invoices(banks.Stripe(project.stripe), collect=paste_readme(project).collect, **options)
+    return Invoices(banks.Stripe(project.stripe), collect=load("collecting").collect, **options)
 
 
 def order_in_an_earlier_readme(project):
@@ -62,6 +61,6 @@ def order_in_an_earlier_readme(project):
     return Shop(banks.Stripe(project.stripe), cards=cards, status_for_strangers=409, has_orders=has_orders)
 
 
-RECIPES = [invoice_in_the_readme]
+RECIPES = [invoice]
 FAILING = [(order_in_an_earlier_readme, release, MovedTwice) for release in ("0.6.0", "0.7.0")]
-PLAYED = {("README.md", "shop.collect"), ("docs/how-to/stripe.md", "shop.collect")}
+PLAYED = {("docs/how-to/stripe.md", "shop.collect")}

@@ -137,7 +137,7 @@ def two_ways_to_pay(project):
 
 
 def two_ways_with_a_guard_each(project):
-    """The task looks only at its own attempts, as the README's operation would beside a Pay button."""
+    """The task looks only at its own attempts, as `collect` would beside a Pay button."""
     payments = load("payments")
 
     def can_begin(order):
