@@ -22,6 +22,9 @@ from ...transactions.writes import WRITTEN_TABLE, select_project_tables
 
 _SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK TO )?SAVEPOINT (?P<name>\S+)")
 
+_MOST_UNREAD = 50
+"""Statements are read only when needed, because most requests succeed. The limit saves memory in a large import."""
+
 _WARNING = "%s has returned a response for which its key rolled the view's writes back. Without a key, they stay."
 _FACTS = "The response counts as {status}, and the view had written to {tables}."
 
@@ -66,7 +69,8 @@ class _ChangedTables(db.TransparentWrapper):
         self.wrappers = db.wrappers_of(connection)
         self._depth = db.count_blocks(connection)
         self._earlier_failed_write = db.find_failed_write(connection)
-        self.tables: dict[str, bool] = {}
+        self._unread: list[tuple[object, int]] = []
+        self._tables: dict[str, bool] = {}
         """For each changed table, whether the view has inserted into it."""
         self._at_savepoint: dict[str, dict[str, bool]] = {}
 
@@ -76,32 +80,40 @@ class _ChangedTables(db.TransparentWrapper):
         except DatabaseFailure:
             self.has_failed |= db.count_blocks(self.connection) == self._depth
             raise
-        text = str(sql)
-        if write := WRITTEN_TABLE.match(text):
+        if not _are_repeated.get():
             # From the driver's cursor, because the look-up through Django's wrapper is slow.
-            self._note_write(write, context["cursor"].cursor.rowcount)
-        elif savepoint := _SAVEPOINT.match(text):
-            self._note_savepoint(savepoint)
+            self._unread.append((sql, context["cursor"].cursor.rowcount))
+            if len(self._unread) > _MOST_UNREAD:
+                self.find_tables()
         return result
+
+    def find_tables(self) -> set[str]:
+        """Read the statements so far, and return the tables that they have left changed."""
+        for sql, rowcount in self._unread:
+            if write := WRITTEN_TABLE.match(str(sql)):
+                self._note_write(write, rowcount)
+            elif savepoint := _SAVEPOINT.match(str(sql)):
+                self._note_savepoint(savepoint)
+        self._unread.clear()
+        return set(self._tables)
 
     def _note_write(self, write: re.Match[str], rowcount: int) -> None:
         table = write["table"]
         # SQLite counts the rows of the ORM's statements with RETURNING only when they are read.
         is_uncounted = self.connection.vendor == "sqlite" and f'RETURNING "{table}".' in write.string
-        has_changed_rows = rowcount > 0 or is_uncounted
-        if not has_changed_rows or _are_repeated.get():
+        if rowcount <= 0 and not is_uncounted:
             return
-        has_inserted = self.tables.get(table, False)
+        has_inserted = self._tables.get(table, False)
         if write["delete"] and has_inserted:
-            del self.tables[table]  # The view may have removed its own rows again.
+            del self._tables[table]  # The view may have removed its own rows again.
         else:
-            self.tables[table] = has_inserted or bool(write["insert"])
+            self._tables[table] = has_inserted or bool(write["insert"])
 
     def _note_savepoint(self, savepoint: re.Match[str]) -> None:
         if savepoint["rollback"]:
-            self.tables = dict(self._at_savepoint.get(savepoint["name"], {}))
+            self._tables = dict(self._at_savepoint.get(savepoint["name"], {}))
         else:
-            self._at_savepoint[savepoint["name"]] = dict(self.tables)
+            self._at_savepoint[savepoint["name"]] = dict(self._tables)
 
     def is_broken_only_with_key(self) -> bool:
         """Otherwise the view has called ``set_rollback()``, or a block rolls back without a key too."""
@@ -130,10 +142,12 @@ class ViewWrites:
 
     def warn_if_undone(self, result: HandlerResult, endpoint: str) -> None:
         """Call this after the claim has ended, because a log handler could break the transaction."""
+        if self._claim.ended is None and not self._claim.health.marked_for_rollback:
+            return
         advice = self._find_advice(result)
         if advice is None:
             return
-        tables = select_project_tables({table for watcher in self._watchers for table in watcher.tables})
+        tables = select_project_tables({table for watcher in self._watchers for table in watcher.find_tables()})
         if tables:
             details = f"{_FACTS} {advice}".format(status=result.status, tables=", ".join(tables))
             # Not warn_once(): the rehearsal finds undone writes by itself, and would list them twice.

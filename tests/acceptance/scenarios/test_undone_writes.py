@@ -148,6 +148,19 @@ def save_an_expression():
     group.save()
 
 
+def write_and_read_often():
+    effect()
+    for _ in range(120):
+        Group.objects.exists()
+
+
+def undo_many_writes_by_a_block():
+    with contextlib.suppress(LookupError), transaction.atomic():
+        for _ in range(120):
+            effect()
+        raise LookupError
+
+
 def lock_a_row():
     with transaction.atomic():
         Group.objects.select_for_update().get()
@@ -238,6 +251,7 @@ def refuse_after(site, mode, work):
         write_and_catch_a_bad_value,
         write_and_catch_a_failed_raw_statement,
         save_an_expression,
+        write_and_read_often,
     ],
 )
 def test_each_kind_of_write_that_a_returned_400_undoes_is_warned_of(site, work, caplog):
@@ -252,6 +266,7 @@ def test_each_kind_of_write_that_a_returned_400_undoes_is_warned_of(site, work, 
         match_no_row,
         insert_what_exists,
         undo_by_a_block,
+        undo_many_writes_by_a_block,
         undo_by_set_rollback_in_a_block,
         undo_by_set_rollback,
         undo_by_a_savepoint,
