@@ -14,6 +14,7 @@ from django.utils import timezone
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import recover_operations
+from django_idempotency.testing.operations import let_time_pass
 from django_idempotency.testing.sending import send_in_threads
 from example_project.storefront.models import Order, Payment, Refund
 from tests.support.recipes import run_recipe
@@ -424,6 +425,7 @@ def test_as_the_guide_warns_a_reload_after_a_lost_answer_lifts_both_guards_witho
 
 def decide_that_the_call_failed(store):
     User.objects.update(is_superuser=True)
+    let_time_pass("default", timedelta(minutes=1))
     waiting = IdempotencyKey.objects.filter(lease_expires_at__isnull=False)
     url = reverse("admin:django_idempotency_idempotencykey_failed", args=[waiting.get().pk])
     form = store.browser.get(url).context["form"]
