@@ -100,7 +100,8 @@ def refund(op: Op, *, intent: str, amount: int, seen: int | None = None) -> Answ
     """Refund a part of a payment. While one refund of the payment has no answer from Stripe, another one gets 409.
 
     A refund that Stripe turns away, as with 403 for a restricted key, waits and is sent again. So before you refund in
-    Stripe's dashboard instead, end the waiting refund: decide in the admin that its call has failed.
+    Stripe's dashboard instead, end the waiting refund: decide in the admin that its call has failed, as the guide to
+    Stripe describes for its own refund.
 
     :param seen: how many refunds of the payment staff have seen. If the books have more or fewer, the request gets 409.
         Without it, the same request under a new key is a second refund once the first one has its answer. That is also

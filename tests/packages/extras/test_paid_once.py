@@ -1,10 +1,12 @@
 """Money moves at most once for one purpose, what did not move can be tried again, and nothing stays open.
 
-A generated visitor plays against each recipe. VISITS=200 plays more of them.
+A generated visitor plays against each recipe, while the shop's staff and its other code change the rows.
+VISITS=200 plays more of them.
 """
 
 import os
 import time
+from contextlib import contextmanager
 
 import pytest
 from django.db import connection
@@ -16,6 +18,7 @@ from tests.support.view_warnings import no_view_warnings
 
 from .bookshop_fixtures import shop
 from .paying import MODULES
+from .paying.processors import FAILING_WITH_STAFF
 from .paying.project import Project
 
 __all__ = ["no_view_warnings", "shop"]
@@ -38,20 +41,29 @@ def project(shop, settings, monkeypatch):
             yield project
 
 
-def play(shop, seed):
+@contextmanager
+def receive(shop, seed):
     print(f"--- seed {seed}")
     delete_everything()  # The periodic jobs would ask for the payments of earlier visits, which the bank has forgotten.
     visit = shop.receive(seed)
-    visit.play()
-    return visit
+    with visit.back_office.errors:
+        yield visit
+
+
+def play_with_staff(shop):
+    for seed in SEEDS:
+        with receive(shop, seed) as visit:
+            visit.play()
+            visit.check_the_end()
 
 
 @pytest.mark.usefixtures("no_view_warnings")
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_money_moves_once_whatever_a_visitor_presses(project, recipe):
     shop = recipe(project)
-    for seed in SEEDS:
-        play(shop, seed).check_the_end()
+    for file, words in filter(None, [shop.warning_of_stale_saves, shop.warning_of_marks]):
+        assert words in " ".join(project.read(file).replace("\n>", "\n").split())
+    play_with_staff(shop)
 
 
 @pytest.mark.parametrize(("recipe", "release", "failure"), FAILING)
@@ -61,11 +73,20 @@ def test_the_same_visitors_find_the_known_fault_of_a_recipe(project, recipe, rel
 
     def play_all():
         for seed in SEEDS:
-            visit = play(shop, seed)
-            if release == "0.6.0":  # The other checks of the end need an order, which its recipes lack.
-                visit.confirm_everywhere()
-            else:
-                visit.check_the_end()
+            with receive(shop, seed) as visit:
+                visit.play(with_back_office=False)  # Staff could find another fault first.
+                if release == "0.6.0":  # The other checks of the end need an order, which its recipes lack.
+                    visit.confirm_everywhere()
+                else:
+                    visit.check_the_end()
 
     with pytest.raises(failure):
         play_all()
+
+
+@pytest.mark.parametrize(("recipe", "release", "failure"), FAILING_WITH_STAFF)
+def test_staff_and_stale_saves_find_the_known_fault_of_a_recipe(project, recipe, release, failure):
+    project.release = release
+    shop = recipe(project)
+    with pytest.raises(failure):
+        play_with_staff(shop)

@@ -61,17 +61,28 @@ class Accountant(Visit):
         self.press(str(uuid4()), "create")
         self.press(str(uuid4()), "retry")
         self.calm_down()
-        if sorted(self.bank.list_amounts()) != list(AMOUNTS):
+        if self.list_paid_amounts() != list(AMOUNTS):
             raise CannotTryAgain(self.bank.list_amounts())
         self.compare_with_the_bank()
 
+    def list_paid_amounts(self):
+        """Return what the bank or staff have paid. If both have, staff must have heard of it."""
+        amounts = self.bank.list_amounts()
+        marked = self.back_office.marked
+        if marked and marked.amount in amounts:
+            self.back_office.check_that_staff_were_told()
+        elif marked:
+            amounts.append(marked.amount)
+        return sorted(amounts)
+
     def compare_with_the_bank(self):
+        self.back_office.check_the_mark()
         payouts = self.browser.get(f"/runs/{RUN}/").json().get("payouts", [])
         if any(each["status"] in ("waiting", "sending") for each in payouts):
             raise LeftOpen(payouts)
-        assert [each["amount"] for each in payouts if each["status"] == "paid"] == sorted(self.bank.list_amounts())
+        assert [each["amount"] for each in payouts if each["status"] == "paid"] == self.list_paid_amounts()
         unsettled = self.shop.app.jobs.find_unsettled_payouts(timedelta(0))
-        assert unsettled.count() == len(payouts) - len(self.bank.list_amounts())
+        assert unsettled.count() == len(payouts) - len(self.list_paid_amounts())
 
     def choose_view(self):
         return self.random.choice(["create", "retry", "retry"]) if Payout.objects.exists() else "create"
@@ -84,6 +95,10 @@ class Accountant(Visit):
         if not self.sent and self.random.random() < 0.3:  # Only the first request can be killed while it saves the run.
             self.kill_a_request()
         self.press(*self.fill_in_form())
+
+    def open_with_a_race(self):
+        _, view = self.fill_in_form()
+        self.press_in_two_tabs(view)
 
     def go_back(self):
         self.press(*self.random.choice(self.sent))
@@ -117,7 +132,7 @@ class Accountant(Visit):
         self.deliver_again()
 
     def deliver_to_two_workers(self):
-        self.press_in_workers(self.choose_delivery(), 2)
+        self.race(self.choose_delivery())
 
     def kill_a_task(self):
         self.kill(self.choose_delivery())
@@ -128,12 +143,17 @@ class PayoutDesk(Shop):
     """Its "order" is the list of payees. Tasks are eager, so a request that is killed may be in one of them."""
 
     app: Any = None
+    warning_of_stale_saves: tuple = (GUIDE, "Do not call `save()` on an existing payout")
+    warning_of_marks: tuple = (GUIDE, 'Pay by hand only a payout that is "failed".')
 
     def receive(self, seed):
         return Accountant(self, seed)
 
     def place_order(self, owner):
         return [Payee.objects.create(account="good") for _ in AMOUNTS]
+
+    def select_payables(self, payees):
+        return Payout.objects.filter(status="failed").order_by("amount")
 
     def press(self, browser, payees, key, view):
         if view == "retry":

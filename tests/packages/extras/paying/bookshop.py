@@ -23,6 +23,7 @@ from .customer import Customer
 from .shop import PRICE, Shop
 from .visit import CannotTryAgain, MovedTwice
 
+GUIDE = "docs/how-to/stripe-checkout.md"
 MONTH = "2027-01"
 SAVED_CARDS = ("good", "declined", "declined", "slow", "3ds", "app")
 
@@ -56,6 +57,7 @@ class Bookshop(Shop):
     is_form: bool = True
     model: Any = Order
     webhook: str = "/bookshop/events/"
+    warning_of_stale_saves: tuple = (GUIDE, "Do not `save()` an order that you have read without a lock")
 
     def place_order(self, owner):
         return Order.objects.create(owner=owner, product="book")
@@ -92,6 +94,9 @@ class OneClickShop(Bookshop):
 
     def place_order(self, owner):
         return SimpleNamespace(pk="", form_key=str(uuid4()))
+
+    def select_payables(self, order):
+        return Order.objects.all()
 
     def read_status(self, order):
         return Order.objects.values_list("status", flat=True).first()
@@ -152,6 +157,9 @@ class Club(Bookshop):
 
     def place_order(self, owner):
         return Order.objects.create(owner=owner, product="club", status="paid")
+
+    def select_payables(self, order):
+        return Order.objects.filter(product="month")
 
     def find_bill(self):
         return Order.objects.filter(product="month").first()

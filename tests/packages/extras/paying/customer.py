@@ -9,6 +9,9 @@ DAYS_AWAY = 8
 
 
 class Customer(Visit):
+    pays_in_two_tabs = True
+    """False where each new key is meant to be a new payment."""
+
     def __init__(self, shop, seed):
         super().__init__(shop, seed, log_in("customer"))
 
@@ -17,7 +20,7 @@ class Customer(Visit):
             self.go_back: 1,
             self.change_the_card: 1,
             self.click_twice: 1,
-            self.pay_in_two_tabs: 1,
+            self.pay_in_two_tabs: 1 if self.pays_in_two_tabs else 0,
             self.kill_a_worker: 2,
             self.confirm_in_a_tab: 5,
             self.bank.approve_in_the_app: 1,
@@ -32,6 +35,9 @@ class Customer(Visit):
     def check_the_end(self):
         """Once all is quiet, the order agrees with the bank. If it was not paid, it can be paid now."""
         self.calm_down()
+        if self.back_office.marked:
+            self.check_the_end_after_a_mark()
+            return
         self.compare_with_the_bank()
         if self.random.random() < 0.5:
             self.leave_for_good()
@@ -43,12 +49,35 @@ class Customer(Visit):
             raise CannotTryAgain
         self.compare_with_the_bank()
         self.shop.check_books(self.order)
+        if self.back_office.copies:
+            self.pay_after_a_stale_save()
+
+    def pay_after_a_stale_save(self):
+        self.back_office.save_stale_rows()
+        self.pay_at_last()
+        self.calm_down()
+        self.compare_with_the_bank()
+
+    def check_the_end_after_a_mark(self):
+        """The order stays paid, and staff hear of each charge that an earlier attempt or an old tab has made."""
+        self.reload()
+        self.confirm_everywhere()
+        self.bank.settle(succeeds=True)
+        self.calm_down()
+        self.back_office.check_the_mark()
+        if self.bank.list_amounts():
+            self.back_office.check_that_staff_were_told()
 
     def compare_with_the_bank(self):
         status = self.shop.read_status(self.order)
         if status == "paying" and not self.bank.list_open():
             raise LeftOpen(self.bank.list_amounts())
-        assert self.bank.list_amounts() == ([self.shop.read_price(self.order)] if status == "paid" else [])
+        amounts, price = self.bank.list_amounts(), self.shop.read_price(self.order)
+        if self.back_office.copies and amounts and amounts != [price]:
+            # A stale save has written an old cart over the one that was paid. Only a person can mend that.
+            self.back_office.check_that_staff_were_told()
+        else:
+            assert amounts == ([price] if status == "paid" else [])
 
     def leave_for_good(self):
         print("leave_for_good")
@@ -59,7 +88,8 @@ class Customer(Visit):
         self.compare_with_the_bank()
 
     def pay_at_last(self):
-        self.bank.confirm(self.press(str(uuid4()), self.bank.make_token("good")), "good")
+        self.sent.append((str(uuid4()), self.bank.make_token("good")))
+        self.bank.confirm(self.press(*self.sent[-1]), "good")
 
     def fill_in_form(self):
         self.sent.append((str(uuid4()), self.choose_token()))
@@ -70,6 +100,13 @@ class Customer(Visit):
 
     def reload(self):
         self.press(*self.fill_in_form())
+
+    def open_with_a_race(self):
+        form = self.fill_in_form()
+        if self.pays_in_two_tabs:
+            self.pay_in_two_tabs()
+        else:
+            self.press_twice(form)
 
     def go_back(self):
         self.press(*self.random.choice(self.sent))
@@ -82,7 +119,9 @@ class Customer(Visit):
         self.press_twice(self.fill_in_form())
 
     def pay_in_two_tabs(self):
-        self.press_in_two_tabs(self.choose_token())
+        """Each tab makes its own token, which a recipe may use as a part of its key."""
+        card = self.random.choice(self.shop.cards)
+        self.race(lambda: self.shop.press(self.browser, self.order, str(uuid4()), self.bank.make_token(card)))
 
     def kill_a_worker(self):
         form = self.fill_in_form() if self.random.random() < 0.7 else self.sent[-1]

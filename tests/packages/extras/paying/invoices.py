@@ -16,15 +16,22 @@ from .shop import PRICE, Shop
 from .storefront import load, run_task
 from .visit import MovedTwice
 
+GUIDE = "docs/how-to/stripe.md"
+
 
 @dataclass
 class Invoices(Shop):
     """A press is a run of the daily task, and a new key is a new day."""
 
     collect: Any = None
+    warning_of_stale_saves: tuple = (GUIDE, "Never call a plain `invoice.save()` on an invoice that exists.")
+    warning_of_marks: tuple = (GUIDE, "Let staff mark only an open invoice as paid")
 
     def place_order(self, owner):
         return Invoice.objects.create(amount=PRICE, customer="cus_1")
+
+    def select_payables(self, order):
+        return Invoice.objects.filter(pk=order.pk, status="open")
 
     def press(self, browser, order, key, token):
         Invoice.objects.update(payment_method=token)
@@ -63,4 +70,4 @@ def order_in_an_earlier_readme(project):
 
 RECIPES = [invoice]
 FAILING = [(order_in_an_earlier_readme, release, MovedTwice) for release in ("0.6.0", "0.7.0")]
-PLAYED = {("docs/how-to/stripe.md", "shop.collect")}
+PLAYED = {(GUIDE, "shop.collect")}

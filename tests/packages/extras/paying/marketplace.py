@@ -1,5 +1,6 @@
 """The routes of the example's marketplace."""
 
+from dataclasses import dataclass
 from datetime import timedelta
 from uuid import uuid4
 
@@ -8,7 +9,7 @@ from django.db.models import F
 from django_idempotency.storage import store_for
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.stripe.outcomes import KEY
-from example_project.marketplace.models import Payment, Refund
+from example_project.marketplace.models import Order, Payment, Refund
 from example_project.marketplace.tasks import check_payments
 from tests.packages.extras.released_marketplace import CHECKOUT, declare_operations_of
 from tests.support.releases import RELEASES
@@ -16,18 +17,24 @@ from tests.support.releases import RELEASES
 from . import banks
 from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
-from .staff import Staff
 from .visit import LeftOpen, MovedTwice, log_in
 
 WEBHOOK = "/marketplace/events/"
 CARDS = ("good", "declined", "slow", "3ds", "3ds", "app")
+MODELS = "example_project/marketplace/models.py"
+WARNING_FOR_ORDERS = (MODELS, "Other code must not call ``save()``")
+WARNING_FOR_PAYMENTS = (MODELS, "A ``save()`` of an old copy could hide a charge, or allow a second refund.")
 
 
 def post(browser, path, key, **body):
     return browser.post(f"/marketplace/{path}", body, "application/json", headers={"Idempotency-Key": key})
 
 
+@dataclass
 class Marketplace(Shop):
+    webhook: str = WEBHOOK
+    warning_of_stale_saves: tuple = WARNING_FOR_PAYMENTS
+
     def run_jobs(self):
         check_payments()
 
@@ -52,14 +59,11 @@ class Marketplace(Shop):
 class CustomerWithoutOrder(Customer):
     """Each key is a payment of its own, so this customer takes a new key only after a 402."""
 
+    pays_in_two_tabs = False
+
     def __init__(self, shop, seed):
         super().__init__(shop, seed)
         self.declined_keys = set()
-
-    def list_actions(self):
-        actions = super().list_actions()
-        del actions[self.pay_in_two_tabs]
-        return actions
 
     def is_declined(self):
         key, _ = self.sent[-1]
@@ -89,6 +93,9 @@ class Tips(Marketplace):
 
     def place_order(self, owner):
         return None
+
+    def select_payables(self, order):
+        return Order.objects.none()
 
     def read_price(self, order):
         return PRICE
@@ -159,28 +166,7 @@ class Purchases(Tips):
             assert payment.transfer == (transfers[0]["id"] if transfers else "")
 
 
-class StaffWhoLookFirst(Staff):
-    """Once the page lists each refund that they mean, they send no form again.
-
-    The route does not cover that, as its docstring says: an old form that has never arrived would be a new refund.
-    """
-
-    def is_done(self):
-        return self.count_made(self.read_page()) >= self.meant
-
-    def press(self, key, content):
-        if not self.is_done():
-            super().press(key, content)
-
-    def press_in_workers(self, send, count, armed=""):
-        if not self.is_done():
-            super().press_in_workers(send, count, armed)
-
-
 class Refunds(Marketplace, RefundDesk):
-    def receive(self, seed):
-        return StaffWhoLookFirst(self, seed)
-
     def place_order(self, owner):
         _, intent = self.bank.server.create_payment_intent({"amount": 5000, "metadata": {}})
         self.bank.server.confirm(intent, "card")
@@ -189,6 +175,11 @@ class Refunds(Marketplace, RefundDesk):
     def read_page(self, browser, payment):
         return list(payment.refunds.values_list("amount", "status"))
 
+    def press(self, browser, payment, key, page):
+        return post(browser, f"payments/{payment.pk}/refunds/", key, amount=self.amount, seen=len(page))
+
+
+class RefundsWithoutSeen(Refunds):
     def press(self, browser, payment, key, page):
         return post(browser, f"payments/{payment.pk}/refunds/", key, amount=self.amount)
 
@@ -204,23 +195,29 @@ def marketplace_order(project):
     set_up(project)
     has_orders = project.release != "0.6.0"  # Its guide paid an order by the route that has none.
     url = "/marketplace/orders/{pk}/pay/" if has_orders else "/marketplace/payments/"
-    return Marketplace(banks.Stripe(project.stripe), url, cards=CARDS, webhook=WEBHOOK, has_orders=has_orders)
+    options = {"cards": CARDS, "has_orders": has_orders, "warning_of_stale_saves": WARNING_FOR_ORDERS}
+    return Marketplace(banks.Stripe(project.stripe), url, **options)
 
 
 def marketplace_payment(project):
     set_up(project)
-    return Tips(banks.Stripe(project.stripe), cards=CARDS, webhook=WEBHOOK, has_orders=False)
+    return Tips(banks.Stripe(project.stripe), cards=CARDS, has_orders=False)
 
 
 def marketplace_purchase(project):
     set_up(project)
     cards = ("good", "closed seller", "declined", "slow", "3ds", "app", "app", "app")
-    return Purchases(BankOfPurchases(project.stripe), cards=cards, webhook=WEBHOOK, has_orders=False)
+    return Purchases(BankOfPurchases(project.stripe), cards=cards, has_orders=False)
 
 
 def marketplace_refund(project):
     set_up(project)
-    return Refunds(banks.Stripe(project.stripe), webhook=WEBHOOK, knows_old_forms=False)
+    return Refunds(banks.Stripe(project.stripe))
+
+
+def marketplace_refund_without_seen(project):
+    set_up(project)
+    return RefundsWithoutSeen(banks.Stripe(project.stripe))
 
 
 RECIPES = [marketplace_order, marketplace_payment, marketplace_purchase, marketplace_refund]
@@ -228,6 +225,6 @@ FAILING = [
     (marketplace_order, "0.6.0", MovedTwice),
     # After its 402 the buyer approves in the app. That is a second charge, or one without a transfer.
     (marketplace_purchase, "0.7.0", (MovedTwice, LeftOpen)),
-    (marketplace_refund, "0.7.0", MovedTwice),
+    (marketplace_refund_without_seen, None, MovedTwice),
 ]
 PLAYED = set()

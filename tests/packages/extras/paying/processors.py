@@ -1,6 +1,6 @@
 """The recipes for any processor, as the docs print them, with what the docs leave to their reader."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -10,6 +10,7 @@ from django import forms
 from django.contrib.admin import AdminSite
 from django.db import connection
 from django.db.models import F
+from django.db.models.functions import Now
 from django.http import HttpResponse
 
 from django_idempotency import IdempotencyError, functions
@@ -19,12 +20,13 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.outbound import send_request
 from example_project.payments import billing, ledger
 from example_project.payments.factories import AccountFactory, SubscriptionFactory
-from example_project.payments.models import CardPayment, Order, Subscription
+from example_project.payments.models import Account, CardPayment, Order, Subscription
 
 from . import banks
+from .back_office import NobodyTold, Reopened
 from .customer import Customer
 from .shop import PRICE, RefundDesk, Shop
-from .visit import CannotTryAgain, MovedTwice
+from .visit import CannotTryAgain, LeftOpen, MovedTwice
 
 GUIDE = "docs/how-to/processors.md"
 CHECKOUT = "docs/how-to/existing-checkout.md"
@@ -33,6 +35,8 @@ TUTORIAL = "docs/tutorial/card-payments.md"
 ROUTE = "orders/<pk>/pay/"
 CARDS_WITHOUT_DEBITS = ("good", "good", "declined")
 """For the processors of the tutorial and the example, which answer each payment at once."""
+WARNING_IN_THE_GUIDE = (GUIDE, 'Do not call `save()`: it could write the "open" that it has read earlier')
+WARNING_IN_THE_TUTORIAL = (TUTORIAL, "Do not call `order.save()` any more")
 
 
 class Processor(banks.Processor):
@@ -50,6 +54,7 @@ class Processor(banks.Processor):
 @dataclass
 class GuideShop(Shop):
     model: Any = Order
+    warning_of_stale_saves: tuple = WARNING_IN_THE_GUIDE
     app: Any = None
 
     def list_own_actions(self, visit):
@@ -87,6 +92,31 @@ def any_processor(project, *, with_void=False):
 
 def any_processor_with_void(project):
     return any_processor(project, with_void=True)
+
+
+def any_processor_that_checks_and_then_sets(project):
+    """Only two simultaneous requests can find this fault."""
+
+    def begin(order, attempt):
+        row = Order.objects.get(pk=order)
+        if row.status != "open":
+            return None
+        Order.objects.filter(pk=order).update(status="paying", attempt=attempt, attempted_at=Now(), charge="")
+        return row.amount
+
+    shop = any_processor(project)
+    project.app.orders.begin = begin
+    return shop
+
+
+def any_processor_that_always_reopens(project):
+    shop = any_processor(project)
+    project.app.orders.reopen = lambda order, attempt: Order.objects.filter(pk=order).update(status="open")
+    return shop
+
+
+def any_processor_without_its_warning(project):
+    return replace(any_processor(project), warning_of_stale_saves=())
 
 
 def any_processor_without_orders(project):
@@ -182,7 +212,14 @@ class RefundingProcessor(Processor):
         pass
 
 
+@dataclass
 class AdminDesk(RefundDesk):
+    admin: Any = None
+
+    def save_row(self, order):
+        """The change form has read the order before the refund, and saves it afterwards."""
+        self.admin.save_model(None, order, SimpleNamespace(changed_data=["owner"]), change=True)
+
     def place_order(self, owner):
         _, payment = self.bank.server.pay("paid before", {"amount": PRICE, "token": "good", "reference": "order"})
         return Order.objects.create(owner=owner, amount=PRICE, status="paid", charge=payment["id"])
@@ -201,8 +238,9 @@ def refund_in_the_admin(project):
     project.add("models", SimpleNamespace(Order=Order))
     project.paste("admin", project.find_block(FORMS, "# shop/admin.py"), processor=make_sdk(project))
     # The example's URLs have the admin's other pages, which the list links to.
-    project.serve(site.get_model_admin(Order).changelist_view, "desk/")
-    return AdminDesk(RefundingProcessor(project.processor), model=Order, amount=PRICE, most_refunds=1)
+    admin = site.get_model_admin(Order)
+    project.serve(admin.changelist_view, "desk/")
+    return AdminDesk(RefundingProcessor(project.processor), model=Order, amount=PRICE, most_refunds=1, admin=admin)
 
 
 # The tutorial and the example
@@ -218,7 +256,8 @@ def tutorial(project):
     for name in ("processor", "operations", "views"):
         project.paste(name, project.find_block(TUTORIAL, f"# payments/{name}.py"))
     project.serve(project.app.views.OrderViewSet.as_view({"post": "pay"}), ROUTE)
-    return Shop(Processor(processor), token_field="card", cards=CARDS_WITHOUT_DEBITS, model=Order)
+    options = {"token_field": "card", "cards": CARDS_WITHOUT_DEBITS, "warning_of_stale_saves": WARNING_IN_THE_TUTORIAL}
+    return Shop(Processor(processor), model=Order, **options)
 
 
 def make_bank_of_the_example(project):
@@ -230,20 +269,19 @@ def make_bank_of_the_example(project):
 
 def example_order(project):
     bank = make_bank_of_the_example(project)
-    return Shop(bank, "/api/orders/{pk}/pay/", "card", cards=CARDS_WITHOUT_DEBITS, model=Order)
+    # The guide prints this very model.
+    options = {"model": Order, "warning_of_stale_saves": WARNING_IN_THE_GUIDE}
+    return Shop(bank, "/api/orders/{pk}/pay/", "card", cards=CARDS_WITHOUT_DEBITS, **options)
 
 
 class CustomerWhoKeepsTheKey(Customer):
     """Where each new key is a new payment, a client takes a new key only after a decline."""
 
+    pays_in_two_tabs = False
+
     def __init__(self, shop, seed):
         super().__init__(shop, seed)
         self.declined_keys = set()
-
-    def list_actions(self):
-        actions = super().list_actions()
-        del actions[self.pay_in_two_tabs]
-        return actions
 
     def press(self, key, content):
         response = super().press(key, content)
@@ -277,6 +315,13 @@ class AccountShop(Shop):
 
     def place_order(self, owner):
         return AccountFactory(owner=owner, funds=0)
+
+    def select_payables(self, account):
+        return Order.objects.none()
+
+    def list_rows(self, account):
+        """The admin cannot change a card payment, and no other code has a reason to."""
+        return [Account.objects.get(pk=account.pk), *Subscription.objects.all()]
 
     def read_price(self, account):
         return PRICE
@@ -360,10 +405,16 @@ RECIPES = [
     example_billing,
 ]
 FAILING = [
+    (any_processor_that_checks_and_then_sets, None, MovedTwice),
     (any_processor_without_orders, "0.6.0", MovedTwice),
     (form_without_orders, "0.6.0", MovedTwice),
     (method_with_the_order_as_its_key, None, CannotTryAgain),
     (example_billing, "0.7.0", MovedTwice),
+]
+FAILING_WITH_STAFF = [
+    (any_processor_that_always_reopens, None, Reopened),
+    (any_processor_without_its_warning, None, (MovedTwice, LeftOpen)),
+    (any_processor, "0.8.0", NobodyTold),
 ]
 PLAYED = {
     (GUIDE, "shop.pay_order"),

@@ -28,6 +28,10 @@ class Shop:
     webhook: str = ""
     has_orders: bool = True
     status_for_strangers: int = 404
+    warning_of_stale_saves: tuple = ()
+    """The file and the words with which the recipe warns of ``save()`` on an old copy. Then no visit does that."""
+    warning_of_marks: tuple = ()
+    """The same for a warning to mark only some rows as paid. ``select_payables`` then leaves the others out."""
 
     def receive(self, seed):
         return Customer(self, seed)
@@ -52,6 +56,17 @@ class Shop:
     def list_own_actions(self, visit):
         """Return further functions with their weights, such as a change of the cart or a second way to pay."""
         return {}
+
+    def select_payables(self, order):
+        """Return the rows that staff can mark as paid."""
+        return self.model.objects.filter(pk=order.pk)
+
+    def list_rows(self, order):
+        """Return the rows that the shop's other code may read, and save later."""
+        return list(self.select_payables(order))
+
+    def save_row(self, row):
+        row.save()
 
     def deliver(self, events):
         """Return the events that were not accepted, which the bank sends again."""
@@ -79,8 +94,6 @@ class RefundDesk(Shop):
     amount: int = 1000
     """Of each refund."""
     most_refunds: int = 3
-    knows_old_forms: bool = True
-    """Whether the recipe promises to refuse a form that was shown before another refund was made."""
 
     def receive(self, seed):
         return Staff(self, seed)
@@ -88,6 +101,12 @@ class RefundDesk(Shop):
     def place_order(self, owner):
         """Return an order that is paid, in the shop and at the bank."""
         raise NotImplementedError
+
+    def select_payables(self, order):
+        return self.model.objects.none()
+
+    def list_rows(self, order):
+        return [self.model.objects.get(pk=order.pk)]
 
     def read_page(self, browser, order):
         """Return the amount and the status of each refund that staff see. "sending" means that it has no answer."""

@@ -13,16 +13,16 @@ class Staff(Visit):
         self.meant = 1
 
     def list_actions(self):
-        actions = {
+        return {
             self.click_twice: 1,
             self.kill_a_worker: 2,
             self.mean_another_refund: 2,
             self.bank.refund_in_the_dashboard: 1,
             self.bank.return_a_refund: 0.5,
+            self.go_back: 1,
+            self.send_an_old_form_with_a_new_key: 2,
+            self.refund_in_two_tabs: 1,
         }
-        if self.shop.knows_old_forms:
-            actions |= {self.go_back: 1, self.send_an_old_form_with_a_new_key: 2, self.refund_in_two_tabs: 1}
-        return actions
 
     def count_made(self, refunds):
         return sum(amount == self.shop.amount and status in MADE for amount, status in refunds)
@@ -62,6 +62,9 @@ class Staff(Visit):
 
     def reload(self):
         self.press(*self.fill_in_form())
+
+    def open_with_a_race(self):
+        self.refund_in_two_tabs()
 
     def mean_another_refund(self):
         if self.count_made(self.read_page()) == self.meant < self.shop.most_refunds:

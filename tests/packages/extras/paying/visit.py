@@ -16,6 +16,9 @@ from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.testing.operations import let_time_pass
 from django_idempotency.testing.sending import send_in_workers
 
+from .back_office import BackOffice
+from .races import meet_before_writing
+
 KILLS = (*failpoints.OF_AN_OPERATION, "after_claim", "before_seal", "after_seal", "after_commit")
 PAUSES = (timedelta(seconds=5), timedelta(minutes=2), timedelta(minutes=7))
 STEPS = 12
@@ -54,6 +57,8 @@ class Visit:
         """Each response that the visitor has got, and can go on from."""
         self.events = []
         self.loses_events = self.random.random() < 0.4
+        self.opens_with_a_race = seed % 3 == 1
+        self.back_office = BackOffice(self, seed)
 
     def list_actions(self):
         """Return the visitor's own functions, with their weights."""
@@ -67,8 +72,12 @@ class Visit:
         """Raise if the bank has moved more money than was meant."""
         raise NotImplementedError
 
-    def play(self):
-        actions = {
+    def open_with_a_race(self):
+        """Send the first two requests at once, under two keys if the recipe allows that."""
+        raise NotImplementedError
+
+    def play(self, *, with_back_office=True):
+        weights = {
             self.reload: 6,
             self.retry: 2,
             self.break_the_bank: 3,
@@ -81,10 +90,15 @@ class Visit:
             **self.list_actions(),
             **self.shop.list_own_actions(self),
         }
-        for action in [self.break_the_bank, self.reload, *self.random.choices([*actions], actions.values(), k=STEPS)]:
+        opening = self.open_with_a_race if self.opens_with_a_race else self.reload
+        actions = [self.break_the_bank, opening, *self.random.choices([*weights], weights.values(), k=STEPS)]
+        if with_back_office:
+            self.back_office.add_actions(actions)
+        for action in actions:
             print(action.__name__)
             action()
             self.check_ledger()
+            self.back_office.check_the_mark()
 
     # Requests
 
@@ -105,7 +119,10 @@ class Visit:
         self.press_in_workers(lambda: self.shop.press(self.browser, self.order, *form), 2)
 
     def press_in_two_tabs(self, content):
-        self.press_in_workers(lambda: self.shop.press(self.browser, self.order, str(uuid4()), content), 2)
+        self.race(lambda: self.shop.press(self.browser, self.order, str(uuid4()), content))
+
+    def race(self, send):
+        self.press_in_workers(meet_before_writing(send), 2)
 
     def kill(self, send):
         """Run this in a worker that is killed at one of the failpoints, if it gets there."""
