@@ -58,6 +58,10 @@ class Bookshop(Shop):
     model: Any = Order
     webhook: str = "/bookshop/events/"
     warning_of_stale_saves: tuple = (GUIDE, "Do not `save()` an order that you have read without a lock")
+    warning_of_marks: tuple = (GUIDE, 'Do not mark an order as paid while it is "paying".')
+
+    def select_payables(self, order):
+        return Order.objects.filter(pk=order.pk).exclude(status="paying")
 
     def place_order(self, owner):
         return Order.objects.create(owner=owner, product="book")
@@ -96,7 +100,7 @@ class OneClickShop(Bookshop):
         return SimpleNamespace(pk="", form_key=str(uuid4()))
 
     def select_payables(self, order):
-        return Order.objects.all()
+        return Order.objects.exclude(status="paying")
 
     def read_status(self, order):
         return Order.objects.values_list("status", flat=True).first()
@@ -159,7 +163,7 @@ class Club(Bookshop):
         return Order.objects.create(owner=owner, product="club", status="paid")
 
     def select_payables(self, order):
-        return Order.objects.filter(product="month")
+        return Order.objects.filter(product="month").exclude(status="paying")
 
     def find_bill(self):
         return Order.objects.filter(product="month").first()

@@ -55,7 +55,14 @@ class Processor(banks.Processor):
 class GuideShop(Shop):
     model: Any = Order
     warning_of_stale_saves: tuple = WARNING_IN_THE_GUIDE
+    warning_of_marks: tuple = (GUIDE, "Do not mark an order as paid while its payment is pending.")
     app: Any = None
+
+    def select_payables(self, order):
+        return Order.objects.filter(pk=order.pk).exclude(status="paying", charge__gt="")
+
+    def list_rows(self, order):
+        return [Order.objects.get(pk=order.pk)]
 
     def list_own_actions(self, visit):
         def change_the_cart():
