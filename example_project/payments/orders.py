@@ -30,9 +30,9 @@ def book(order_id: str, charge_id: str) -> dict[str, str]:
     # An order that somebody has reopened is booked too, so that it cannot be paid again.
     unpaid = Order.objects.filter(pk=order_id, status__in=[Order.Status.OPEN, Order.Status.PAYING])
     if not unpaid.update(status=Order.Status.PAID, charge=charge_id):
-        logger.error("Order %s was changed during its payment %s, which is not booked.", order_id, charge_id)
-        return {"status": "paid"}
+        logger.error("Order %s was changed during its payment %s.", order_id, charge_id)
 
+    # In either case: the processor has the money.
     order = Order.objects.get(pk=order_id)
     external = Account.objects.house(Account.Kind.EXTERNAL, Order.CURRENCY)
     revenue = Account.objects.house(Account.Kind.REVENUE, Order.CURRENCY)

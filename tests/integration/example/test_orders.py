@@ -116,13 +116,13 @@ def test_a_charge_that_was_voided_before_it_was_looked_up_reopens_the_order(orde
     assert (answer.status, status_of(order)) == (402, "open")
 
 
-def test_a_charge_for_an_order_that_staff_have_marked_as_paid_is_logged_and_not_booked(order, control, caplog):
+def test_a_charge_for_an_order_that_staff_have_marked_as_paid_is_logged_and_reaches_the_ledger(order, control, caplog):
     control.plan(Fault.NO_ANSWER_AFTER_EFFECT)
     assert pay(order, "first").status_code == 503
     Order.objects.update(status="paid", charge="cash")
     recover_operations()
     assert (Order.objects.get().charge, caplog.text.count("was changed during its payment")) == ("cash", 1)
-    assert ledger.balance(Account.objects.house(Account.Kind.REVENUE, "EUR")) == 0
+    assert ledger.balance(Account.objects.house(Account.Kind.REVENUE, "EUR")) == order.amount
 
 
 def test_an_order_keeps_the_time_at_which_its_attempt_began(order):
