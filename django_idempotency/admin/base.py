@@ -22,6 +22,7 @@ from ..models import IdempotencyKey
 from ..scopes import connections_of_tenants, have_tenants_schemas, schema_of_tenant, written_to
 from ..storage.schema import is_missing
 from ..support.display import ON_SCREEN, describe_gap, find_state, shorten_key
+from ..transactions import sqlstates
 from ..transactions.errors import is_connection_failure, sqlstate
 
 if TYPE_CHECKING:
@@ -141,7 +142,9 @@ def _is_copied(user: Any, users: Any) -> bool:
 
 def is_unreadable(error: DatabaseFailure) -> bool:
     """Return `True` if the database does not answer, or a table is missing, locked or forbidden."""
-    return is_connection_failure(error) or is_missing(error) or sqlstate(error) in ("55P03", "42501")
+    if is_connection_failure(error) or is_missing(error):
+        return True
+    return sqlstate(error) in (sqlstates.LOCK_NOT_AVAILABLE, sqlstates.INSUFFICIENT_PRIVILEGE)
 
 
 def _is_in_schema_of_tenant() -> bool:

@@ -21,6 +21,7 @@ from ..storage import inspection
 from ..storage.layouts import is_flat
 from ..storage.mariadb import find_tables_without_transactions, refusal, write_nothing
 from ..storage.schema import is_missing
+from ..transactions import sqlstates
 from ..transactions.errors import error_class, sqlstate
 from ..transactions.state import time_limit
 from .grouping import name_some
@@ -32,10 +33,6 @@ from .policies import Policies, alias_of, check_isolation
 
 _APP = "django_idempotency"
 
-# SQLSTATE codes
-_LOCKED = "55P03"
-_NO_RIGHT = "42501"
-_READ_ONLY = "25006"
 
 _UNREADABLE = ("E032", "E035", "E081")
 """After these faults, the table of keys cannot be read."""
@@ -47,7 +44,7 @@ def check_database(alias: str, policies: Policies, *, with_encryption: bool = Tr
         with time_limit(alias):
             yield from _check_connection(connections[alias], policies, with_encryption=with_encryption)
     except DatabaseFailure as error:
-        if sqlstate(error) == _LOCKED:
+        if sqlstate(error) == sqlstates.LOCK_NOT_AVAILABLE:
             yield build_message(
                 "E030",
                 f"A table on {alias!r} is locked, and requests may wait for it too.",
@@ -55,9 +52,9 @@ def check_database(alias: str, policies: Policies, *, with_encryption: bool = Tr
             )
         elif is_missing(error):
             yield from _report_missing(alias, ["a table of this app"])
-        elif sqlstate(error) == _READ_ONLY:
+        elif sqlstate(error) == sqlstates.READ_ONLY_TRANSACTION:
             yield _report_read_only(alias)
-        elif sqlstate(error) == _NO_RIGHT:
+        elif sqlstate(error) == sqlstates.INSUFFICIENT_PRIVILEGE:
             yield build_message(
                 "E035",
                 f"The role of {alias!r} lacks a right on a table of this app.",
@@ -138,7 +135,7 @@ def _find_pending_migrations(connection: BaseDatabaseWrapper) -> list[str]:
         if not loader.applied_migrations and not is_migrating() and _has_tables(connection.alias):
             return []
     except DatabaseFailure as error:
-        if sqlstate(error) == _NO_RIGHT:
+        if sqlstate(error) == sqlstates.INSUFFICIENT_PRIVILEGE:
             return []  # Serving needs no right on Django's own table. What follows finds out what is missing.
         raise
     leaves = loader.graph.leaf_nodes(_APP)

@@ -19,8 +19,9 @@ from django.db import Error as DatabaseFailure
 from ..conf import current
 from ..core.processes import per_process
 from ..storage import store_for
+from ..transactions import sqlstates
 from ..transactions.connecting import background_connection, background_round
-from ..transactions.errors import SERIALIZATION_FAILURE, sqlstate
+from ..transactions.errors import sqlstate
 
 logger = logging.getLogger("django_idempotency")
 
@@ -187,7 +188,7 @@ def _still_owned(connection: Any, renewals: list[Renewal]) -> set[UUID]:
         return store_for(connection.alias).renew(connection, leases)
     except DatabaseFailure as error:
         # One of the claims was sealed at this moment. The others still need their renewal.
-        if sqlstate(error) != SERIALIZATION_FAILURE:
+        if sqlstate(error) != sqlstates.SERIALIZATION_FAILURE:
             raise
         if len(renewals) == 1:
             # Under a stricter default isolation level, the conflict may have another cause. Try again next round.

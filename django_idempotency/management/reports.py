@@ -19,6 +19,7 @@ from django.utils import translation
 from ..conf import current
 from ..retention.intervals import Interval
 from ..storage.schema import is_missing
+from ..transactions import sqlstates
 from ..transactions.connecting import closed_again, drop_if_broken
 from ..transactions.errors import sqlstate
 
@@ -31,9 +32,10 @@ NEEDS_ATTENTION = 3
 """The exit status if the subcommand succeeded, and somebody has to look at what it found."""
 
 _REASONS = {
-    "42P01": "the table of keys is missing; run manage.py migrate django_idempotency first, on this database",
-    "55P03": "the table is locked by something else; try again when that has ended",
-    "25006": "this database is read-only, a replica perhaps; name the alias of its primary",
+    sqlstates.UNDEFINED_TABLE: "the table of keys is missing; run manage.py migrate django_idempotency first, "
+    "on this database",
+    sqlstates.LOCK_NOT_AVAILABLE: "the table is locked by something else; try again when that has ended",
+    sqlstates.READ_ONLY_TRANSACTION: "this database is read-only, a replica perhaps; name the alias of its primary",
 }
 
 _SECONDS_BETWEEN_LINES = 2.0
@@ -148,9 +150,9 @@ def report_each(
 
 
 def explain(error: Exception, *, forbidden: str | None = None) -> str:
-    state = "42P01" if is_missing(error) else sqlstate(error)
+    state = sqlstates.UNDEFINED_TABLE if is_missing(error) else sqlstate(error)
     reason = _REASONS.get(state or "")
-    if state == "42501":  # insufficient_privilege
+    if state == sqlstates.INSUFFICIENT_PRIVILEGE:
         reason = forbidden
     return reason or str(error).strip()
 

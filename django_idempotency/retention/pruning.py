@@ -23,6 +23,7 @@ from ..internals.django.querysets import delete_without_signals
 from ..models import IdempotencyKey
 from ..storage import store_for
 from ..storage.base import as_kept
+from ..transactions import sqlstates
 from ..transactions.connecting import own_connection
 from ..transactions.errors import is_lost, sqlstate
 from . import removal
@@ -42,10 +43,22 @@ _RETRY_SECONDS = 0.2
 
 # After these, the same step can succeed later: somebody holds the partition, or another pruner has just taken the step.
 # They are locks, time-outs, deadlocks, a pending detachment, a table that is gone or detached, a changed catalog row.
-_TRANSIENT = frozenset({"55P03", "57014", "40P01", "40001", "55000", "42P01", "XX000"})
+_TRANSIENT = frozenset(
+    {
+        sqlstates.LOCK_NOT_AVAILABLE,
+        sqlstates.QUERY_CANCELED,
+        sqlstates.DEADLOCK_DETECTED,
+        sqlstates.SERIALIZATION_FAILURE,
+        sqlstates.NOT_IN_PREREQUISITE_STATE,
+        sqlstates.UNDEFINED_TABLE,
+        sqlstates.INTERNAL_ERROR,
+    }
+)
 
 # Errors that end the run: a missing right, a replica, and transaction_timeout, which ends the session.
-_HOPELESS = frozenset({"42501", "25006", "25P04"})
+_HOPELESS = frozenset(
+    {sqlstates.INSUFFICIENT_PRIVILEGE, sqlstates.READ_ONLY_TRANSACTION, sqlstates.TRANSACTION_TIMEOUT}
+)
 
 # While a chunk is deleted, nobody else can write to SQLite. Whoever waits for that looks again every 0.1 seconds.
 _CHUNK = 500

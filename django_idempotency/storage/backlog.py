@@ -22,6 +22,7 @@ from ..core.contexts import contextmanager
 from ..core.states import IdempotencyMode, Record
 from ..internals.django.querysets import delete_without_signals, read_uncached
 from ..models import Deadline
+from ..transactions import sqlstates
 from ..transactions.errors import error_class, sqlstate
 from ..transactions.state import not_left_open
 from . import store_for
@@ -184,7 +185,7 @@ def resume_claims(alias: str, owners: Mapping[UUID, UUID]) -> list[UUID]:
 
 def is_write_conflict(error: DatabaseFailure) -> bool:
     """Return whether a transaction has failed for a changed row, or for a write on another node of Galera."""
-    return sqlstate(error) in {"40001", "40P01"}
+    return sqlstate(error) in {sqlstates.SERIALIZATION_FAILURE, sqlstates.DEADLOCK_DETECTED}
 
 
 def add_atomic_claims(alias: str) -> None:

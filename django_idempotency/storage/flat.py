@@ -18,6 +18,7 @@ from ..core.contexts import contextmanager
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, Verdict
 from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
+from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 from .base import Lease
 from .portable import PortableStore
@@ -122,7 +123,8 @@ class FlatStore(PortableStore):
                 self._send(f"SET LOCAL lock_timeout = '{before}'")
                 return result
         except OperationalError as error:
-            if sqlstate(error) not in {"55P03", "40P01", "40001"}:  # a long wait, a deadlock, a changed row
+            conflicts = (sqlstates.LOCK_NOT_AVAILABLE, sqlstates.DEADLOCK_DETECTED, sqlstates.SERIALIZATION_FAILURE)
+            if sqlstate(error) not in conflicts:
                 raise
             return otherwise
 

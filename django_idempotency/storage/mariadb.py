@@ -23,6 +23,7 @@ from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedR
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
 from ..models import IdempotencyKey
+from ..transactions import sqlstates
 from ..transactions.errors import find_first_failure, sqlstate
 from ..transactions.state import execute_unwrapped
 from .base import Lease
@@ -43,7 +44,7 @@ _CHANGE_NOTHING = "UPDATE idempotency_key SET state = state WHERE false"
 _LOCK_AT_ONCE = "SELECT 1 FROM idempotency_key WHERE id = '{}' FOR UPDATE NOWAIT"
 
 # Another transaction has the row: the lock wait timed out, it won a deadlock, or it has changed the row.
-_TAKEN = frozenset({"55P03", "40P01", "40001"})
+_TAKEN = frozenset({sqlstates.LOCK_NOT_AVAILABLE, sqlstates.DEADLOCK_DETECTED, sqlstates.SERIALIZATION_FAILURE})
 
 
 # The project's execute wrappers may have prepended an SQL comment.
@@ -204,7 +205,7 @@ class MariaDBStore(PortableStore):
             return float(cursor.fetchone()[0])
 
     def may_be_lost_race(self, error: BaseException | None) -> bool:
-        return isinstance(error, DatabaseFailure) and sqlstate(find_first_failure(error)) == "40P01"
+        return isinstance(error, DatabaseFailure) and sqlstate(find_first_failure(error)) == sqlstates.DEADLOCK_DETECTED
 
     def has_lost_race(self, claim: ClaimRow, error: BaseException) -> bool:
         connection = connections[self.alias]

@@ -23,7 +23,8 @@ from django.db import Error as DatabaseFailure, connections
 from ..core.states import ClaimAnswer, ClaimRow, Record, State, Verdict
 from ..internals.django import db
 from ..internals.psycopg import IN_ERROR, status_of
-from ..transactions.errors import SERIALIZATION_FAILURE, is_cut_short, is_in_broken_transaction, sqlstate
+from ..transactions import sqlstates
+from ..transactions.errors import is_cut_short, is_in_broken_transaction, sqlstate
 from ..transactions.resets import ONLY_LOCAL_SETTINGS
 from .base import COLUMNS, record_from
 from .postgres import BEFORE_SEAL, PostgresStore, milliseconds
@@ -34,7 +35,6 @@ PLAIN_CLAIMS = 5
 """A connection that claims more keys, as in a command, is probably long-lived. The functions are faster there."""
 
 _SAVEPOINT = "idempotency_before_claim"
-_DEADLOCK = "40P01"
 
 # Settings stand in for variables, and end with the transaction. PostgreSQL 15 sorts all its settings for each new one,
 # unless that is the last by name. So these begin with zz, and are set in alphabetical order.
@@ -192,7 +192,7 @@ class NewConnectionStore(PostgresStore):
 
     def _must_repeat(self, connection: Any, error: Exception) -> bool:
         # If another owner has just sealed the row, the function will answer that the claim is lost.
-        has_moved = sqlstate(error) == SERIALIZATION_FAILURE and self._is_new(connection)
+        has_moved = sqlstate(error) == sqlstates.SERIALIZATION_FAILURE and self._is_new(connection)
         return not has_moved and super()._must_repeat(connection, error)
 
 
@@ -216,7 +216,7 @@ def _claim_plainly(connection: Any, claim: ClaimRow, extras: Extras) -> ClaimAns
                 raise
             cursor.execute(f"ROLLBACK TO SAVEPOINT {_SAVEPOINT}; RELEASE SAVEPOINT {_SAVEPOINT}")
             db.set_errors(connection, had_errors)
-            if sqlstate(error) == _DEADLOCK:
+            if sqlstate(error) == sqlstates.DEADLOCK_DETECTED:
                 # If this claim waited again, the server could end the transaction of the owner instead.
                 return ClaimAnswer(Verdict.WAITED, primary=primaries.get(connection))
             # The function can tell a concurrent claim from a locked table, and can replay on a server that is

@@ -34,7 +34,8 @@ from ..core.states import (
 )
 from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
 from ..internals.django.db_savepoints import SentSavepoint
-from ..transactions.errors import SERIALIZATION_FAILURE, sqlstate, transient_cause
+from ..transactions import sqlstates
+from ..transactions.errors import sqlstate, transient_cause
 from .base import NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
 from .round_trips import Arguments, Extras, execute_after, may_send_commit, stopped_before_commit
@@ -417,7 +418,7 @@ def _executed(cursor: Any, statement: str, arguments: tuple[Any, ...]) -> bool:
         try:
             cursor.execute(statement, arguments)
         except OperationalError as error:
-            if sqlstate(error) != SERIALIZATION_FAILURE:
+            if sqlstate(error) != sqlstates.SERIALIZATION_FAILURE:
                 raise
         else:
             return True

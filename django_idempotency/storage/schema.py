@@ -9,6 +9,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..core.errors import StoreUnavailable
 from ..core.wording import advise_to_migrate
+from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 
 FUNCTIONS = (
@@ -29,7 +30,9 @@ _FORMAT_1_TABLE = "idempotency_tombstone"
 
 def is_missing(error: Exception) -> bool:
     """Return whether a statement failed for lack of a table, a column or a function."""
-    return sqlstate(error) in {"42P01", "42703", "42883"} or f"{error}".startswith(("no such table", "no such column"))
+    if sqlstate(error) in {sqlstates.UNDEFINED_TABLE, sqlstates.UNDEFINED_COLUMN, sqlstates.UNDEFINED_FUNCTION}:
+        return True
+    return f"{error}".startswith(("no such table", "no such column"))
 
 
 def advise_if_missing(error: Exception, alias: str) -> str:

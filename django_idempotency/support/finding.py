@@ -35,13 +35,13 @@ from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
+from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 from ..transactions.state import time_limit
 from .pasted import tidy
 
 _MOST_USERS = 20
 _CLAIMS_AT_ONCE = 1000
-_CANCELLED = "57014"
 
 
 @dataclass
@@ -172,7 +172,7 @@ def read_in_time(records: QuerySet[IdempotencyKey], deadline: float | None) -> l
         with time_limit(records.db, "statement_timeout", min(max(left, 0.5), 3600)):
             return list(records)
     except DatabaseFailure as error:
-        if sqlstate(error) != _CANCELLED:
+        if sqlstate(error) != sqlstates.QUERY_CANCELED:
             raise
         return None
 

@@ -19,6 +19,7 @@ from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..internals.psycopg import UNKNOWN, status_of
 from ..notices import warn_once
+from . import sqlstates
 from .errors import find_first_failure, is_temporary, sqlstate
 from .state import is_begun
 
@@ -103,7 +104,7 @@ class LockKeeper(db.TransparentWrapper):
         try:
             return execute(sql, params, many, context)
         except DatabaseFailure as error:
-            if self._has_kept_lock and sqlstate(error) == "40P01" and "advisory" in str(error):
+            if self._has_kept_lock and sqlstate(error) == sqlstates.DEADLOCK_DETECTED and "advisory" in str(error):
                 self._warning = _DEADLOCK
             raise
 

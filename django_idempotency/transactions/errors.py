@@ -5,6 +5,8 @@ from __future__ import annotations
 from django.db import Error as DatabaseFailure, InterfaceError, InternalError, OperationalError
 from django.db.transaction import TransactionManagementError
 
+from . import sqlstates
+
 
 def error_class(error: BaseException) -> str:
     """Return the name of the class of an error. Log it instead of a message that may quote values of a row.
@@ -34,44 +36,44 @@ def _message(error: BaseException) -> str:
 
 
 _STATES = {
-    1020: "40001",  # with innodb_snapshot_isolation, somebody else has changed the row
-    1040: "08004",  # too many connections
-    1041: "08004",  # the server has no memory for another connection
-    1043: "08004",  # the handshake has failed
-    1045: "08004",  # access denied
-    1047: "08006",  # a node of Galera has no quorum, or is still joining
-    1053: "57P01",  # the server is shut down
-    1054: "42703",  # a column is missing
-    1129: "08004",  # the host is blocked
-    1130: "08004",  # the host is not allowed
-    1135: "08004",  # the server cannot start another thread
-    1142: "42501",  # a privilege on the table is missing
-    1143: "42501",
-    1146: "42P01",  # the table is missing
-    1159: "08006",  # the server has waited too long for the client
-    1184: "08004",  # the server has ended a new connection, as when init_connect fails
-    1203: "08004",  # too many connections of this user
-    1205: "55P03",
-    1213: "40P01",
-    1226: "08004",  # another limit of this user
-    1290: "25006",  # the server is read-only
-    1317: "57014",
-    1698: "08004",  # access denied, without a password
-    1792: "25006",
-    1820: "08004",  # the password has expired
-    1836: "25006",
-    1862: "08004",
-    1927: "57P01",  # the connection was killed
-    1969: "57014",  # max_statement_time
-    3024: "57014",  # MySQL's max_execution_time
-    3032: "08004",  # MySQL is in offline mode
-    3118: "08004",  # MySQL: the account is locked
-    3169: "57P01",  # MySQL: the connection was killed
-    3572: "55P03",  # MySQL: NOWAIT has met a lock
-    3955: "08004",  # MySQL: too many wrong passwords
-    4031: "08006",  # MySQL has closed an idle connection
-    4150: "08004",  # too many wrong passwords
-    4151: "08004",  # the account is locked
+    1020: sqlstates.SERIALIZATION_FAILURE,  # with innodb_snapshot_isolation, somebody else has changed the row
+    1040: sqlstates.CONNECTION_REJECTED,  # too many connections
+    1041: sqlstates.CONNECTION_REJECTED,  # the server has no memory for another connection
+    1043: sqlstates.CONNECTION_REJECTED,  # the handshake has failed
+    1045: sqlstates.CONNECTION_REJECTED,  # access denied
+    1047: sqlstates.CONNECTION_FAILURE,  # a node of Galera has no quorum, or is still joining
+    1053: sqlstates.ADMIN_SHUTDOWN,  # the server is shut down
+    1054: sqlstates.UNDEFINED_COLUMN,  # a column is missing
+    1129: sqlstates.CONNECTION_REJECTED,  # the host is blocked
+    1130: sqlstates.CONNECTION_REJECTED,  # the host is not allowed
+    1135: sqlstates.CONNECTION_REJECTED,  # the server cannot start another thread
+    1142: sqlstates.INSUFFICIENT_PRIVILEGE,  # a privilege on the table is missing
+    1143: sqlstates.INSUFFICIENT_PRIVILEGE,
+    1146: sqlstates.UNDEFINED_TABLE,  # the table is missing
+    1159: sqlstates.CONNECTION_FAILURE,  # the server has waited too long for the client
+    1184: sqlstates.CONNECTION_REJECTED,  # the server has ended a new connection, as when init_connect fails
+    1203: sqlstates.CONNECTION_REJECTED,  # too many connections of this user
+    1205: sqlstates.LOCK_NOT_AVAILABLE,
+    1213: sqlstates.DEADLOCK_DETECTED,
+    1226: sqlstates.CONNECTION_REJECTED,  # another limit of this user
+    1290: sqlstates.READ_ONLY_TRANSACTION,  # the server is read-only
+    1317: sqlstates.QUERY_CANCELED,
+    1698: sqlstates.CONNECTION_REJECTED,  # access denied, without a password
+    1792: sqlstates.READ_ONLY_TRANSACTION,
+    1820: sqlstates.CONNECTION_REJECTED,  # the password has expired
+    1836: sqlstates.READ_ONLY_TRANSACTION,
+    1862: sqlstates.CONNECTION_REJECTED,
+    1927: sqlstates.ADMIN_SHUTDOWN,  # the connection was killed
+    1969: sqlstates.QUERY_CANCELED,  # max_statement_time
+    3024: sqlstates.QUERY_CANCELED,  # MySQL's max_execution_time
+    3032: sqlstates.CONNECTION_REJECTED,  # MySQL is in offline mode
+    3118: sqlstates.CONNECTION_REJECTED,  # MySQL: the account is locked
+    3169: sqlstates.ADMIN_SHUTDOWN,  # MySQL: the connection was killed
+    3572: sqlstates.LOCK_NOT_AVAILABLE,  # MySQL: NOWAIT has met a lock
+    3955: sqlstates.CONNECTION_REJECTED,  # MySQL: too many wrong passwords
+    4031: sqlstates.CONNECTION_FAILURE,  # MySQL has closed an idle connection
+    4150: sqlstates.CONNECTION_REJECTED,  # too many wrong passwords
+    4151: sqlstates.CONNECTION_REJECTED,  # the account is locked
 }
 """The numbers of the errors of MariaDB and MySQL, and the SQLSTATE that PostgreSQL gives the same error."""
 
@@ -85,17 +87,17 @@ These errors have no SQLSTATE, so they would be mistaken for a lost connection.
 def sqlstate(error: BaseException) -> str | None:
     """Return the SQLSTATE that PostgreSQL has for a database error, or ``None`` if none is known."""
     if isinstance(error, OperationalError) and _message(error) == "database is locked":  # SQLite
-        return "55P03"
+        return sqlstates.LOCK_NOT_AVAILABLE
     if (number := _number(error)) is not None:
         # The driver has 0 for a closed connection, and from 2000 to 2999 for one that has failed.
         is_disconnected = number == 0 or 2000 <= number <= 2999
-        return _STATES.get(number, "08006" if is_disconnected else "HY000")
+        return _STATES.get(number, sqlstates.CONNECTION_FAILURE if is_disconnected else sqlstates.GENERAL_ERROR)
     original = error.__cause__ or error  # Django does not wrap the errors of psycopg's copy().
     state: str | None = getattr(original, "sqlstate", None)
     if state is None and any(words in _message(original) for words in _NOT_SENT):
-        return "55000"
-    if state in ("XX000", "57000") and _is_pgpool_disconnect(original):
-        return "08006"
+        return sqlstates.NOT_IN_PREREQUISITE_STATE
+    if state in (sqlstates.INTERNAL_ERROR, sqlstates.OPERATOR_INTERVENTION) and _is_pgpool_disconnect(original):
+        return sqlstates.CONNECTION_FAILURE
     return state
 
 
@@ -106,23 +108,14 @@ def _is_pgpool_disconnect(error: BaseException) -> bool:
     return diagnosis is not None and (diagnosis.severity == "FATAL" or "pool_" in (diagnosis.source_file or ""))
 
 
-SERIALIZATION_FAILURE = "40001"
-"""SQLSTATE of a write to a row that is being moved to another partition: its claim has just been sealed."""
-
-IDLE_TIMEOUT = "25P03"
-"""SQLSTATE of ``idle_in_transaction_session_timeout``, after which the server closes the connection."""
-
-_POOL_IS_BUSY = "53300"
-"""SQLSTATE with which the pooler Odyssey disconnects a client that waited too long for a server connection."""
-
 _TRANSIENT = {
-    "40001": "it could not be serialized with another transaction",
-    "40P01": "it was in a deadlock with another transaction",
-    "55P03": "it waited too long for a lock",
-    "57014": "a statement of it was cancelled, or ran into statement_timeout",
-    "25P04": "it took longer than transaction_timeout",
-    IDLE_TIMEOUT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set in ATOMIC "
-    "mode, or the server's idle_in_transaction_session_timeout if that is shorter",
+    sqlstates.SERIALIZATION_FAILURE: "it could not be serialized with another transaction",
+    sqlstates.DEADLOCK_DETECTED: "it was in a deadlock with another transaction",
+    sqlstates.LOCK_NOT_AVAILABLE: "it waited too long for a lock",
+    sqlstates.QUERY_CANCELED: "a statement of it was cancelled, or ran into statement_timeout",
+    sqlstates.TRANSACTION_TIMEOUT: "it took longer than transaction_timeout",
+    sqlstates.IDLE_TIMEOUT: "it went too long without a statement; the limit is RENEWAL_CAP, a lease that is set "
+    "in ATOMIC mode, or the server's idle_in_transaction_session_timeout if that is shorter",
 }
 
 
@@ -135,18 +128,19 @@ def transient_cause(error: BaseException) -> str | None:
 
 def is_temporary(error: BaseException) -> bool:
     """Return ``True`` if the error has a :func:`transient_cause`, or the server is read-only, as after a failover."""
-    return transient_cause(error) is not None or sqlstate(error) == "25006"
+    return transient_cause(error) is not None or sqlstate(error) == sqlstates.READ_ONLY_TRANSACTION
 
 
 def leaves_connection_usable(error: BaseException) -> bool:
     """Return whether the connection is known to work after this error."""
-    return sqlstate(error) in _TRANSIENT.keys() - {IDLE_TIMEOUT, "25P04"}  # These two timeouts close it.
+    closing_timeouts = {sqlstates.IDLE_TIMEOUT, sqlstates.TRANSACTION_TIMEOUT}
+    return sqlstate(error) in _TRANSIENT.keys() - closing_timeouts
 
 
 def is_connection_failure(error: BaseException) -> bool:
     """Return whether a connection could not be opened or was lost."""
     if isinstance(error, InterfaceError):  # PyMySQL raises it for each statement after the first that has failed.
-        return sqlstate(error) == "08006"
+        return sqlstate(error) == sqlstates.CONNECTION_FAILURE
     # psycopg raises an InternalError if PgBouncer adds an error of its own to that of the server.
     if not isinstance(error, OperationalError | InternalError):
         return False
@@ -162,7 +156,9 @@ def may_be_idle_timeout(error: BaseException) -> bool:
     The reason is lost if the connection is reset before the driver has read it.
     """
     state = sqlstate(error)
-    return state == IDLE_TIMEOUT or (is_connection_failure(error) and (state is None or state.startswith("08")))
+    if state == sqlstates.IDLE_TIMEOUT:
+        return True
+    return is_connection_failure(error) and (state is None or state.startswith(sqlstates.CONNECTION_CLASS))
 
 
 def is_too_many_connections(error: BaseException) -> bool:
@@ -179,19 +175,21 @@ def is_lost(state: str | None) -> bool:
 
     ``None`` counts as lost too. The last statement may or may not have taken effect.
     """
-    return state is None or state.startswith(("08", "57P", _POOL_IS_BUSY))
+    if state is None or state == sqlstates.TOO_MANY_CONNECTIONS:
+        return True
+    return state.startswith((sqlstates.CONNECTION_CLASS, sqlstates.SHUTDOWN_CLASS))
 
 
 def is_cut_short(error: BaseException) -> bool:
     """Return ``True`` if a batch of statements was interrupted, so that a COMMIT in it may already have run."""
-    if _message(error) == "query_wait_timeout" or sqlstate(error) == _POOL_IS_BUSY:
+    if _message(error) == "query_wait_timeout" or sqlstate(error) == sqlstates.TOO_MANY_CONNECTIONS:
         return False  # The pooler had no free connection, so the server has seen nothing.
-    return is_connection_failure(error) or sqlstate(error) == "57014"
+    return is_connection_failure(error) or sqlstate(error) == sqlstates.QUERY_CANCELED
 
 
 def is_in_broken_transaction(error: BaseException) -> bool:
     """Return ``True`` if an earlier statement broke the transaction, so that any other one would fail like this."""
-    return isinstance(error, TransactionManagementError) or sqlstate(error) == "25P02"
+    return isinstance(error, TransactionManagementError) or sqlstate(error) == sqlstates.IN_FAILED_TRANSACTION
 
 
 def find_first_failure(error: BaseException) -> BaseException:

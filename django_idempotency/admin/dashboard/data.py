@@ -24,6 +24,7 @@ from ...retention.rules import PlannedAction, plan_actions
 from ...storage import store_for
 from ...storage.ages import needs_review, unfinished_keys, with_ages
 from ...storage.dialects import Interval, Size
+from ...transactions import sqlstates
 from ...transactions.state import time_limit
 from .series import ANSWERED, Range, Series, build_series
 
@@ -77,7 +78,7 @@ def sample_storage(alias: str) -> list[tuple[str, int]] | None:
         with time_limit(alias, "statement_timeout", PATIENCE):
             return list(rows)
     except DatabaseFailure as error:
-        if getattr(error.__cause__, "sqlstate", None) != "57014":
+        if getattr(error.__cause__, "sqlstate", None) != sqlstates.QUERY_CANCELED:
             raise
         return None
 

@@ -12,11 +12,11 @@ from django.db import Error as DatabaseFailure
 from ...claims.claim import Claim
 from ...core.states import RecordedResponse
 from ...notices import warn_once
+from ...transactions import sqlstates
 from ...transactions.errors import sqlstate
 from ..plan import Plan
 
 _SLOW = 2.0  # seconds
-_NO_SUCH_CURSOR = "34000"
 
 _WAY_OUT = "With max_response_bytes=0, only its first chunk is read before the commit, and a retry gets 410."
 _HELD_BACK = f"%s streams its response. With a key, nothing is sent until the stream is recorded. {_WAY_OUT}"
@@ -53,6 +53,6 @@ def _watch_rest(endpoint: str, chunks: Iterator[bytes]) -> Iterator[bytes]:
     try:
         yield from chunks
     except DatabaseFailure as error:
-        if sqlstate(error) == _NO_SUCH_CURSOR:
+        if sqlstate(error) == sqlstates.INVALID_CURSOR_NAME:
             warn_once(endpoint, _CURSOR_ENDED, endpoint)
         raise
