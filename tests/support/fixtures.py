@@ -26,19 +26,19 @@ def quick_flush(monkeypatch):
 
 
 @pytest.fixture
-def committed(quick_flush, transactional_db):
+def committed_on_server(quick_flush, transactional_db):
     """COMMIT commits. The books are looked at when the test is over."""
     yield
     assert ledger.is_balanced()
 
 
 @pytest.fixture
-def payer(committed):
+def payer(committed_on_server):
     return Payer()
 
 
 @pytest.fixture
-def crowd(committed):
+def crowd(committed_on_server):
     with Crowd() as crowd:
         yield crowd
 

@@ -5,14 +5,14 @@ from django.contrib.auth.models import Group
 
 from django_idempotency.models import IdempotencyKey
 from tests.support.browser import browsing
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.recipes import find_recipe
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
 from .test_forms import browser, closed_gate
 
-__all__ = ["browser", "committed", "quick_flush"]
+__all__ = ["browser", "committed_on_server", "quick_flush"]
 
 
 @pytest.fixture(scope="module")

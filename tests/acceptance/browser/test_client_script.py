@@ -9,10 +9,10 @@ from django.contrib.auth.models import Group, User
 
 from example_project.payments.models import Order
 from tests.support.browser import browsing, find_program
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 KY = "ky@2.2.0"
 
@@ -33,7 +33,7 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
 
 
 @pytest.fixture
-def browser(committed, opened):
+def browser(committed_on_server, opened):
     opened.open("/cart/")
     opened.ask("localStorage.clear()")
     return opened
@@ -83,7 +83,7 @@ def test_the_attempt_after_a_recorded_refusal_has_a_new_key(browser, refusal):
 
 
 @pytest.fixture
-def unpaid(committed):
+def unpaid(committed_on_server):
     return Order.objects.create(owner=User.objects.create(username="ann"), amount=500)
 
 

@@ -10,13 +10,13 @@ from django.test import Client
 
 from example_project.payments.models import Order
 from tests.support.browser import browsing
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
 from .test_forms import click_until_another_page_comes
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +31,7 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
 
 
 @pytest.fixture
-def order(committed):
+def order(committed_on_server):
     return Order.objects.create(owner=User.objects.create(username="ann"), amount=42_00)
 
 

@@ -12,12 +12,12 @@ from django.test import Client
 from selenium.webdriver import ActionChains
 
 from tests.support.browser import browsing
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.form_settings import GATE
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 FORMS = [("/add/", "button", "/done/"), ("/shop/auth/group/add/", "[name=_save]", "/shop/auth/group/")]
 
@@ -34,7 +34,7 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
 
 
 @pytest.fixture
-def browser(committed, opened):
+def browser(committed_on_server, opened):
     """What a test adds is committed, and there for the server."""
     client = Client()
     client.force_login(User.objects.create_superuser("ann"))

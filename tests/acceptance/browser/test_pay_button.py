@@ -10,11 +10,11 @@ from example_project.storefront.models import Order
 from tests.packages.extras.stripe_fixtures import shared_stand_in, stand_in
 from tests.packages.extras.stripe_stand_in import error
 from tests.support.browser import browsing
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-__all__ = ["committed", "quick_flush", "shared_stand_in", "stand_in"]
+__all__ = ["committed_on_server", "quick_flush", "shared_stand_in", "stand_in"]
 
 UNEXPECTED_STATE = {
     "type": "invalid_request_error",
@@ -83,7 +83,7 @@ def opened(django_db_setup, django_db_blocker, shared_stand_in, tmp_path_factory
 
 
 @pytest.fixture
-def tab(committed, opened, stand_in):
+def tab(committed_on_server, opened, stand_in):
     ann = User.objects.create(username="ann", email="ann@example.com")
     # With a session, the script would need the CSRF token that the guide leaves to its reader.
     opened._tell("Network.enable")

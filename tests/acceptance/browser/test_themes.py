@@ -14,12 +14,12 @@ from django_idempotency.core.causes import Cause
 from tests.integration.admin.test_actions import staff
 from tests.support.backlogs import copy_claim
 from tests.support.browser import browsing
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.reviews import ids_in_review, in_review
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 
@@ -30,7 +30,7 @@ def theme(request):
 
 
 @pytest.fixture
-def browser(theme, committed, tmp_path):
+def browser(theme, committed_on_server, tmp_path):
     if connection.vendor != "postgresql":
         pytest.skip("a browser and a server need a database that both can use at once")
     environment = {"DJANGO_SETTINGS_MODULE": "tests.support.theme_settings", "ADMIN_THEME": theme}

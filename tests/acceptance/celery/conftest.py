@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.brokers import KINDS, Broker, broker_of
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.processors import control, processor, shared_processor
 from tests.support.servers import url_of_tests
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["committed", "control", "processor", "quick_flush", "shared_processor"]
+__all__ = ["committed_on_server", "control", "processor", "quick_flush", "shared_processor"]
 
 
 class CeleryProcess:
@@ -75,7 +75,7 @@ def broker(request) -> Iterator[Broker]:
 
 
 @pytest.fixture
-def start(committed, broker, processor, tmp_path) -> Iterator[Callable[..., CeleryProcess]]:
+def start(committed_on_server, broker, processor, tmp_path) -> Iterator[Callable[..., CeleryProcess]]:
     """Start ``worker`` or ``beat``, on this test's queue and database."""
     usual = {
         "DATABASE_URL": url_of_tests(),

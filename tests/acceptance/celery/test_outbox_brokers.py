@@ -48,7 +48,7 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
     assert not StagedTask.objects.exists()
 
 
-def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed, broker):
+def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed_on_server, broker):
     environment = {"DJANGO_SETTINGS_MODULE": "tests.support.celery_settings", "DATABASE_URL": url_of_tests()}
     hurried = "import django_idempotency.outbox.sending as s; s._FOREGROUND_SECONDS = 0; place("
     code = PLACE.format(1).replace("place(", hurried)

@@ -57,7 +57,7 @@ class Worker:
 
 
 @pytest.fixture
-def worker(committed, broker, monkeypatch):
+def worker(committed_on_server, broker, monkeypatch):
     mail.reset_mock(side_effect=True)
     monkeypatch.setattr(staging, "Patience", lambda: Patience(60))  # for a busy machine
     with Celery(set_as_current=False, fixups=[]) as app:

@@ -16,7 +16,7 @@ WITHIN = 60.0
 
 
 @pytest.fixture
-def stale(committed, control):
+def stale(committed_on_server, control):
     """Customers whose payment had no answer, an hour ago. Nothing was charged for any of them yet."""
 
     def make(count=1):

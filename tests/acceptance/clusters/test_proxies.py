@@ -11,12 +11,12 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import connection
 
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.recipes import find_recipe
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 pytestmark = pytest.mark.thorough
 
@@ -55,7 +55,7 @@ PROXIES = {"nginx": configure_nginx, "haproxy": configure_haproxy}
 
 
 @pytest.fixture(params=PROXIES)
-def proxy(request, committed, upstreams, arrivals, tmp_path):
+def proxy(request, committed_on_server, upstreams, arrivals, tmp_path):
     """The port of a new proxy, which has seen no server fail."""
     program = shutil.which(request.param, path=f"{os.environ['PATH']}:/usr/sbin")
     if program is None:

@@ -6,12 +6,12 @@ import pytest
 from django.db import connections
 
 from django_idempotency import failpoints
-from tests.support.fixtures import committed, crowd, payer, quick_flush, what_the_server_says
+from tests.support.fixtures import committed_on_server, crowd, payer, quick_flush, what_the_server_says
 from tests.support.laboratory import lab, laboratory_database, mariadb_database, shared_lab, shared_schema, sqlite_file
 from tests.support.pauses import Failpoints
 
 __all__ = [
-    "committed",
+    "committed_on_server",
     "crowd",
     "lab",
     "laboratory_database",

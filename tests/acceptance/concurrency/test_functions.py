@@ -22,7 +22,7 @@ from tests.support.leases import let_leases_lapse, states
 from tests.support.servers import url_of_tests
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = pytest.mark.usefixtures("committed_on_server")
 
 both = pytest.mark.parametrize(
     "invoice", [invoices.leased, pytest.param(invoices.atomic, marks=pytest.mark.full)], ids=["leased", "atomic"]

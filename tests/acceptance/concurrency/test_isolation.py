@@ -26,7 +26,7 @@ def set_default(level):
 
 
 @pytest.fixture
-def repeatable_read(committed):
+def repeatable_read(committed_on_server):
     """For sessions that begin from now on, such as a crowd's; the test's own was there before."""
     set_default("SET default_transaction_isolation = 'repeatable read'")
     yield
@@ -44,7 +44,7 @@ def test_atomic_is_refused_before_the_view_runs(repeatable_read, crowd, payer):
 
 
 @pytest.fixture
-def serializable_api(committed):
+def serializable_api(committed_on_server):
     set_default("SET default_transaction_isolation = 'serializable'")
     with served({"CONN_MAX_AGE": "600"}) as api:
         yield api

@@ -25,7 +25,7 @@ SWEEPERS, STALE = 8, 200
 
 
 @pytest.fixture
-def sweepers(committed, processor):
+def sweepers(committed_on_server, processor):
     environment = {
         "DATABASE_URL": url_of_tests(),
         "PROCESSOR_URL": processor.url,

@@ -26,13 +26,13 @@ from example_project.payments.models import Account, Transfer
 from tests.support.waiting import eventually
 from tests.support.workshops import run_once
 
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = pytest.mark.usefixtures("committed_on_server")
 
 ROUNDS = 5
 
 
 @pytest.fixture(autouse=True)
-def accounts(committed):
+def accounts(committed_on_server):
     """Opened before anybody waits for anybody."""
     effect("nothing")
     Transfer.objects.update(memo="")

@@ -130,7 +130,7 @@ def test_a_process_has_one_connection_for_its_background_work(crowd):
 
 @pytest.mark.wide
 @pytest.mark.parametrize("work", ["renewal", "counts"])
-def test_renewals_and_counts_take_turns_for_that_connection(committed, work):
+def test_renewals_and_counts_take_turns_for_that_connection(committed_on_server, work):
     def note(**_):
         had_turn.append(connecting._in_background().locked())
 
@@ -149,7 +149,7 @@ def test_renewals_and_counts_take_turns_for_that_connection(committed, work):
 
 
 @pytest.mark.wide
-def test_a_renewal_has_no_transaction_open_between_its_statements(committed):
+def test_a_renewal_has_no_transaction_open_between_its_statements(committed_on_server):
     """AWS Lambda freezes a process after its response. An open transaction would keep a connection of the pooler."""
     if connection.vendor != "postgresql":
         pytest.skip("asks psycopg")

@@ -116,7 +116,7 @@ def _not_in_progress(request, payer):
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="MariaDB does not end a transaction that hangs")
-def test_a_function_may_work_for_longer_than_that(committed, capped):
+def test_a_function_may_work_for_longer_than_that(committed_on_server, capped):
     """Otherwise it would lose its key each time, and never come to its end."""
 
     @once(key="{order}", name="renewal.long")
@@ -145,7 +145,7 @@ def fail_in_a_call(op, *, order):
 
 
 @pytest.fixture
-def restarting(committed, monkeypatch):
+def restarting(committed_on_server, monkeypatch):
     """The server is, when a key should be released."""
     monkeypatch.setattr(type(store_for("default")), "release", Mock(side_effect=OperationalError("shutting down")))
 
@@ -159,7 +159,7 @@ def test_a_key_that_could_not_be_released_is_free_soon(restarting, work):
     eventually(lambda: not renewal._renewer()._renewals, "the renewer lets go")
 
 
-def test_a_key_whose_commit_has_met_an_outage_is_free_soon(committed, monkeypatch):
+def test_a_key_whose_commit_has_met_an_outage_is_free_soon(committed_on_server, monkeypatch):
     for name in ("seal_and_commit", "find"):
         monkeypatch.setattr(type(store_for("default")), name, Mock(side_effect=OperationalError("shutting down")))
     with pytest.raises(OutcomeUnknown):
@@ -195,7 +195,7 @@ def test_a_failure_of_the_database_is_got_over(slow, caplog):
     assert effects(slow.request) == 1
 
 
-def test_a_log_handler_that_fails_neither_ends_the_thread_nor_keeps_a_connection(committed, monkeypatch):
+def test_a_log_handler_that_fails_neither_ends_the_thread_nor_keeps_a_connection(committed_on_server, monkeypatch):
     """It may write to the database, which is down. Its connection may be one of Django's pool."""
 
     def write_to_database(*_):
@@ -319,7 +319,7 @@ assert os.waitpid(child, 0)[1] == 0
 """
 
 
-def test_a_process_that_was_forked_off_renews_its_own_leases(committed):
+def test_a_process_that_was_forked_off_renews_its_own_leases(committed_on_server):
     run(FORKING)
 
 
@@ -340,7 +340,7 @@ assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.wide
-def test_a_uwsgi_worker_that_forks_without_the_hooks_of_python_renews_its_own_leases(committed):
+def test_a_uwsgi_worker_that_forks_without_the_hooks_of_python_renews_its_own_leases(committed_on_server):
     run(FORKING_IN_C)
 
 
@@ -362,5 +362,5 @@ assert "idempotency-renewal" not in [thread.name for thread in threading.enumera
 
 
 @pytest.mark.thorough
-def test_where_one_writer_excludes_all_others_nothing_is_renewed(committed, tmp_path):
+def test_where_one_writer_excludes_all_others_nothing_is_renewed(committed_on_server, tmp_path):
     run(SQLITE, DATABASE_URL=f"sqlite:///{tmp_path / 'example.sqlite3'}", ALLOWED_HOSTS="testserver")

@@ -88,7 +88,7 @@ urlpatterns = [path("groups/", found)]
 
 
 @pytest.fixture
-def eu(any_alias, committed, server, settings):
+def eu(any_alias, committed_on_server, server, settings):
     ours = {"HOST": "127.0.0.1", "PORT": server.port, "USER": "postgres", "PASSWORD": PASSWORD, "NAME": "postgres"}
     connections.settings["eu"] = connections.settings["default"] | ours
     settings.DATABASE_ROUTERS = [KeyRouter("auth.Group")]

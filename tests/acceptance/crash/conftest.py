@@ -1,8 +1,8 @@
-from tests.support.fixtures import committed, crowd, payer, quick_flush, what_the_server_says
+from tests.support.fixtures import committed_on_server, crowd, payer, quick_flush, what_the_server_says
 from tests.support.processors import control, processor, shared_processor
 
 __all__ = [
-    "committed",
+    "committed_on_server",
     "control",
     "crowd",
     "payer",

@@ -171,7 +171,7 @@ class Story:
 
 
 @pytest.fixture
-def story(committed, control, request):
+def story(committed_on_server, control, request):
     """:param trouble: decides who serves: one that waits for the processor, or one that does not."""
 
     def begin(trouble, order=ORDERS[0]):

@@ -75,7 +75,7 @@ def wake(site):
 
 
 @pytest.fixture
-def held(site, committed, control):
+def held(site, committed_on_server, control):
     """Somebody whose payment had no answer, so that a sweeper has to find out."""
 
     def pay(sent):
@@ -106,7 +106,7 @@ def everything():
 
 
 @pytest.mark.parametrize("place", BY_WORKERS)
-def test_a_worker_that_lost_its_key_commits_nothing(site, wake, crowd, committed, control, place):
+def test_a_worker_that_lost_its_key_commits_nothing(site, wake, crowd, committed_on_server, control, place):
     if place in RELEASING:
         # On the way of a request that had no answer.
         control.plan(Fault.NO_ANSWER_BEFORE_EFFECT)
@@ -146,7 +146,9 @@ def test_a_sweeper_that_lost_its_key_commits_nothing(site, held, place, sent):
 
 
 @pytest.mark.parametrize("place", FENCED)
-def test_a_worker_that_wakes_while_the_sweeper_is_at_it_commits_nothing(site, wake, crowd, committed, control, place):
+def test_a_worker_that_wakes_while_the_sweeper_is_at_it_commits_nothing(
+    site, wake, crowd, committed_on_server, control, place
+):
     """The record is in flight still, and somebody else's: only the owner token keeps them apart."""
     payer = CardPayer()
     with site.failpoints.armed(place) as stop, site.failpoints.armed("after_taken") as taken:

@@ -112,7 +112,7 @@ def test_a_worker_killed_between_effect_and_seal_leaves_no_effect_and_the_retry_
 
 @pytest.mark.parametrize("who", ["the client", "a sweeper"])
 def test_a_card_payment_killed_after_the_money_was_taken_is_resumed_and_takes_it_once(
-    api, committed, control, kills, who
+    api, committed_on_server, control, kills, who
 ):
     """The processor has charged the card, and the worker dies before it can write that down."""
     payer = CardPayer()

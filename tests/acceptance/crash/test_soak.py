@@ -236,7 +236,7 @@ def fates(documents):
 
 
 @pytest.fixture
-def role(committed):
+def role(committed_on_server):
     with serving_role() as role:
         yield role
 

@@ -414,7 +414,7 @@ def test_in_the_database_that_was_chosen(person, two_aliases, monkeypatch):
 
 
 @pytest.fixture
-def rivals(committed):
+def rivals(committed_on_server):
     """Somebody who may do everything, where COMMIT commits."""
     return staff(*PERMISSIONS)
 

@@ -62,7 +62,7 @@ def test_a_server_that_was_never_migrated_is_named(superuser, lab, settings):
 
 
 @pytest.mark.full
-def test_a_right_that_is_missing_is_explained_too(committed, client):
+def test_a_right_that_is_missing_is_explained_too(committed_on_server, client):
     connection = connections["default"]
     if connection.vendor != "postgresql":
         pytest.skip("about the roles of PostgreSQL")

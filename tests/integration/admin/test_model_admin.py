@@ -37,7 +37,7 @@ urlpatterns = [path("admin/", site.urls)]
 
 
 @pytest.mark.urls(__name__)
-def test_an_admin_may_pass_its_form_to_another_one(committed, admin_client):
+def test_an_admin_may_pass_its_form_to_another_one(committed_on_server, admin_client):
     form = {"name": "new", "_idempotency_key": str(uuid4())}
     responses = [admin_client.post("/admin/auth/group/add/", form) for _ in range(2)]
     assert [response.status_code for response in responses] == [302, 302]
@@ -47,7 +47,7 @@ def test_an_admin_may_pass_its_form_to_another_one(committed, admin_client):
 
 
 @pytest.mark.urls(__name__)
-def test_a_model_may_have_a_field_named_idempotency_key(committed, admin_client):
+def test_a_model_may_have_a_field_named_idempotency_key(committed_on_server, admin_client):
     page = admin_client.get("/admin/auth/group/add/").content.decode()
     (hidden,) = re.findall(r'name="(\w*idempotency_key)" value="(.+?)"', page)
     form = urlencode([hidden, ("name", "new"), ("idempotency_key", "")])
@@ -83,7 +83,7 @@ def test_it_can_be_registered_with_options():
     ],
     ids="".join,
 )
-def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user, rf, own):
+def test_a_change_is_replayed_whatever_the_admin_overrides(committed_on_server, admin_user, rf, own):
     model_admin = type("Groups", (IdempotentModelAdmin,), {"message_user": lambda *_: None, **own})(Group, site)
     group = Group.objects.create(name="old")
     for button in ("_save", "_continue"):
@@ -94,7 +94,7 @@ def test_a_change_is_replayed_whatever_the_admin_overrides(committed, admin_user
 
 
 @pytest.mark.urls(__name__)
-def test_the_replay_of_a_change_without_an_id_is_not_judged_by_the_right_to_add(committed, admin_user, rf):
+def test_the_replay_of_a_change_without_an_id_is_not_judged_by_the_right_to_add(committed_on_server, admin_user, rf):
     class OnlyGroup(IdempotentModelAdmin):
         def change_view(self, request):
             return super().change_view(request, str(group.pk))
@@ -113,7 +113,7 @@ def test_the_replay_of_a_change_without_an_id_is_not_judged_by_the_right_to_add(
 
 
 @pytest.mark.urls(__name__)
-def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed, admin_user, rf):
+def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed_on_server, admin_user, rf):
     def send():
         request = rf.post("/", {"name": "mine", "_idempotency_key": "a-key"})
         request.user, request.csrf_processing_done = admin_user, True
@@ -125,7 +125,7 @@ def test_a_page_that_adds_its_object_and_then_changes_it_saves_once(committed, a
     assert ([send().status_code for _ in range(2)], admin_user.logentry_set.count()) == ([302, 422], 1)
 
 
-def test_a_page_of_its_own_may_opt_out_of_atomic_requests(committed, admin_client, settings, monkeypatch):
+def test_a_page_of_its_own_may_opt_out_of_atomic_requests(committed_on_server, admin_client, settings, monkeypatch):
     class Groups(IdempotentModelAdmin):
         @method_decorator(transaction.non_atomic_requests)
         def copy_view(self, request):
@@ -145,7 +145,9 @@ def test_no_check_warns_that_the_pages_of_a_model_share_their_endpoint(settings)
 
 
 @pytest.mark.urls(__name__)
-def test_a_popup_that_names_its_object_by_another_field_is_not_replayed_without_the_right(committed, admin_user, rf):
+def test_a_popup_that_names_its_object_by_another_field_is_not_replayed_without_the_right(
+    committed_on_server, admin_user, rf
+):
     locked: set[Group] = set()
 
     class Groups(IdempotentModelAdmin):

@@ -212,7 +212,7 @@ class TestSearch:
         assert all(rows_read(sql) <= 1000 for sql in asked)
 
 
-def test_from_the_error_that_a_customer_reads_out_to_the_charge(committed, support, alice):
+def test_from_the_error_that_a_customer_reads_out_to_the_charge(committed_on_server, support, alice):
     """Through the example's API, with a real view and its real record."""
     account = Account.objects.create(owner=alice, currency="EUR", name="hers")
     support_may_see_charges = Permission.objects.get(codename="view_charge")

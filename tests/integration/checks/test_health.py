@@ -495,7 +495,7 @@ def run(*arguments):
     )  # fmt: skip
 
 
-def test_processes_say_by_their_exit_status_how_the_store_stands(committed):
+def test_processes_say_by_their_exit_status_how_the_store_stands(committed_on_server):
     """And know of each other through the table: one counts its sweep as it ends, another one reads that."""
     assert run("check", "--database", "default").returncode == 0, "the container of a sweeper may wait for that"
     checked = run("check", "--deploy", "--database", "default")

@@ -26,7 +26,7 @@ from tests.support.card_payments import let_time_pass, record, sweep
 from tests.support.recipes import find_recipe, run_recipe
 from tests.support.walkthrough import REPOSITORY
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
 
 
 def booked():
@@ -44,7 +44,7 @@ def processor():
 
 
 @pytest.fixture
-def operations(committed, no_operations, processor, settings, monkeypatch):
+def operations(committed_on_server, no_operations, processor, settings, monkeypatch):
     settings.PROCESSOR_URL, settings.PROCESSOR_KEY = f"http://{processor.address}", "secret"
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     monkeypatch.setitem(sys.modules, "shop.models", models)

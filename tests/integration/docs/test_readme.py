@@ -87,7 +87,7 @@ def test_as_the_readme_says_a_returned_refusal_is_final_and_a_raised_validation_
 
 
 @pytest.mark.wide
-@pytest.mark.usefixtures("committed")
+@pytest.mark.usefixtures("committed_on_server")
 def test_the_operation_of_the_readme_opens_one_ticket_although_an_answer_is_lost(monkeypatch):
     tickets = {}
 

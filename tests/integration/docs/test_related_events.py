@@ -24,7 +24,7 @@ pytestmark = pytest.mark.full
 
 
 @pytest.fixture
-def shop(committed, monkeypatch):
+def shop(committed_on_server, monkeypatch):
     """The models of the guide, with their tables."""
     names = {"__name__": "django.contrib.auth.printed"}  # A model needs an app.
     with isolate_apps("django.contrib.auth"):

@@ -24,7 +24,7 @@ from tests.support.card_payments import let_time_pass
 from tests.support.recipes import find_recipe
 from tests.support.walkthrough import REPOSITORY
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
 
 
 @shared_task
@@ -67,7 +67,7 @@ class Shop:
 
 
 @pytest.fixture
-def shop(committed, no_operations, settings, monkeypatch):
+def shop(committed_on_server, no_operations, settings, monkeypatch):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     with Bank() as bank:
         settings.PROCESSOR_URL, settings.PROCESSOR_KEY = f"http://{bank.address}", "secret"

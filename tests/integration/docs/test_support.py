@@ -6,7 +6,7 @@ from django.urls import reverse
 from django_idempotency.models import IdempotencyKey
 from tests.integration.docs.test_runbook import shop, sweep_later  # noqa: F401 - a fixture
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
 
 
 def test_the_owner_of_an_order_finds_its_payment_and_the_attempt_does_so_only_while_unfinished(shop, admin_client):  # noqa: F811

@@ -84,7 +84,7 @@ def test_a_form_without_the_tag_says_what_is_missing(browser):
 
 
 @pytest.mark.full
-def test_of_twenty_clicks_at_once_one_acts_and_all_get_its_redirect(committed, crowd, browser, settings):
+def test_of_twenty_clicks_at_once_one_acts_and_all_get_its_redirect(committed_on_server, crowd, browser, settings):
     settings.IDEMPOTENCY = {"MAX_WAIT": timedelta(seconds=30)}
     fields = hidden(browser.get("/add/")) | {"name": "one"}
 

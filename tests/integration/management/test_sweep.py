@@ -325,7 +325,7 @@ class TestForever:
         monkeypatch.setenv("MAIL_BACKEND", "django.core.mail.backends.dummy.EmailBackend")
 
     @pytest.fixture
-    def sweeper(self, committed, processor):
+    def sweeper(self, committed_on_server, processor):
         started = []
 
         def start(**environment):

@@ -11,10 +11,10 @@ import pytest
 from django.db import connection
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import url_of_tests
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 PREPARE = """
 import django
@@ -72,7 +72,7 @@ def gauge(name):
 
 
 @pytest.fixture
-def served(committed):
+def served(committed_on_server):
     if connection.vendor != "postgresql":
         pytest.skip("this is about the gauges of PostgreSQL")
 
@@ -151,7 +151,7 @@ django.setup()
 
 
 @pytest.mark.full
-def test_a_scrape_in_an_event_loop_has_the_counters(committed):
+def test_a_scrape_in_an_event_loop_has_the_counters(committed_on_server):
     """As that of make_asgi_app() is. Django allows no query there."""
     script = """
 import asyncio
@@ -164,7 +164,7 @@ asyncio.run(scrape())
 
 
 @pytest.mark.full
-def test_the_registry_of_format_1_has_its_label_and_its_gauges(committed):
+def test_the_registry_of_format_1_has_its_label_and_its_gauges(committed_on_server):
     script = """
 from django_idempotency.prometheus import registry
 report(RequestOutcome.NEW, "pay")

@@ -40,7 +40,7 @@ from tests.support.walkthrough import REPOSITORY, blocks_of, section
 
 __all__ = ["eu"]
 
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("any_alias", "committed", "no_operations")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("any_alias", "committed_on_server", "no_operations")]
 
 POLICY = {"mode": IdempotencyMode.PHASED, "scope": lambda request: "ann", "endpoint": "shop.checkout"}
 phased = idempotent_view(**POLICY)

@@ -24,11 +24,11 @@ from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.failpoints import arm
 from django_idempotency.http import idempotent_view
 from django_idempotency.retention import coverage
-from tests.support.fixtures import committed, quick_flush
+from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.modes import TRANSACTIONAL
 from tests.support.wire import Wire
 
-__all__ = ["committed", "quick_flush"]
+__all__ = ["committed_on_server", "quick_flush"]
 
 EFFECT = "auth_group"
 CLAIM_AND_BEGIN = ["BEGIN", "claim", "COMMIT", "limit_silence"]
@@ -85,7 +85,7 @@ def through_decorator(mode, **fields):
 
 
 @pytest.fixture
-def send(committed, settings):
+def send(committed_on_server, settings):
     """POST to a view and say what went over the wire meanwhile."""
     if connection.vendor != "postgresql":
         pytest.skip("this is about PostgreSQL")
@@ -108,7 +108,7 @@ def atomic_requests(monkeypatch):
 
 
 @pytest.fixture
-def server_side_binding(committed, monkeypatch):
+def server_side_binding(committed_on_server, monkeypatch):
     connection.close()
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "server_side_binding", True)
     yield

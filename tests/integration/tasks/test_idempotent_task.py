@@ -336,7 +336,7 @@ class TestDelivery:
         with pytest.raises(LookupError):
             worker.work()
 
-    def test_a_retry_is_not_rolled_back_if_a_subclass_sends_on_commit(self, worker, committed):
+    def test_a_retry_is_not_rolled_back_if_a_subclass_sends_on_commit(self, worker, committed_on_server):
         class OnCommit(IdempotentTask):
             def apply_async(self, *args, **options):
                 transaction.on_commit(partial(super().apply_async, *args, **options))
