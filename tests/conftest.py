@@ -25,11 +25,23 @@ from django.utils import translation
 
 from example_project.demo.postgres import ON_SQLITE
 from tests.support import claim_paths
+from tests.support.tiers import TIERS
+from tests.support.vendors import DATABASE
 
-DATABASE = pytest.StashKey[str]()
-
-TIERS = ("quick", "wide", "full", "thorough")
-"""Each has the tests of those before it. A test belongs to the first, unless it is marked with the name of another."""
+pytest_plugins = [
+    "tests.fixtures.callers",
+    "tests.fixtures.databases",
+    "tests.fixtures.models",
+    "tests.fixtures.operations",
+    "tests.fixtures.packaging",
+    "tests.fixtures.processors",
+    "tests.fixtures.signals",
+    "tests.fixtures.sites",
+    "tests.fixtures.stripe",
+    "tests.fixtures.tasks",
+    "tests.fixtures.transactions",
+    "tests.fixtures.values",
+]
 
 LATER_FOLDERS = {"browser": "thorough", "celery": "thorough", "clusters": "thorough", "extras": "full"}
 """Not even imported before these tiers: they need packages and services that most machines lack."""
@@ -151,11 +163,6 @@ def describe_database() -> str:
             return f"PostgreSQL {version} on {server.info.host}:{server.info.port}"
     except psycopg.OperationalError as error:
         raise pytest.UsageError(f"The database that the settings name does not answer: {error}") from error
-
-
-def is_mysql(config: pytest.Config) -> bool:
-    """Tell MySQL from MariaDB, also where no test database exists for Django to ask."""
-    return config.stash[DATABASE].startswith("MySQL")
 
 
 def _describe_mariadb() -> str:

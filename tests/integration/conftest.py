@@ -1,34 +1,80 @@
 """Fixtures that integration tests share."""
 
-from tests.acceptance.scenarios.conftest import own_flush
-from tests.support.backends import backend, keys, rival
-from tests.support.fixtures import any_alias, committed_on_server, crowd, quick_flush, two_aliases
-from tests.support.laboratory import lab, laboratory_database, mariadb_database, shared_lab, shared_schema, sqlite_file
-from tests.support.outside import outside
-from tests.support.packaging import installed_wheel
-from tests.support.processors import control, processor, shared_processor
-from tests.support.workshops import workshop
+from collections.abc import Iterator
+from unittest.mock import patch
 
-__all__ = [
-    "any_alias",
-    "backend",
-    "committed_on_server",
-    "control",
-    "crowd",
-    "installed_wheel",
-    "keys",
-    "lab",
-    "laboratory_database",
-    "mariadb_database",
-    "outside",
-    "own_flush",
-    "processor",
-    "quick_flush",
-    "rival",
-    "shared_lab",
-    "shared_processor",
-    "shared_schema",
-    "sqlite_file",
-    "two_aliases",
-    "workshop",
-]
+import pytest
+from django.contrib.auth.models import Group
+from django.db import connection, connections
+
+from django_idempotency.models import IdempotencyKey
+from django_idempotency.operations.definitions import registry
+from django_idempotency.routers import KeyRouter
+from tests.support.backends import PLAIN, Backend
+from tests.support.laboratory import LaboratoryFile
+from tests.support.outside import OUTSIDE, Outside
+from tests.support.workshops import Workshop
+
+
+@pytest.fixture
+def backend(request, django_db_blocker):
+    vendor = getattr(request, "param", connection.vendor)
+    if vendor in PLAIN:
+        kind, database = PLAIN[vendor]
+        with django_db_blocker.unblock():
+            made = kind(request.getfixturevalue(database))
+            yield Backend(made)
+            made.close()
+    else:
+        yield Backend(request.getfixturevalue("shared_lab"))
+
+
+@pytest.fixture
+def keys(backend):
+    return backend.session()
+
+
+@pytest.fixture
+def rival(backend):
+    return backend.session()
+
+
+@pytest.fixture
+def two_aliases(settings, monkeypatch):
+    """A second alias of the same database; what was asked of it is told by its connection."""
+    monkeypatch.setitem(settings.DATABASES, "other", connections["default"].settings_dict)
+    settings.IDEMPOTENCY = {"DATABASES": ("default", "other"), "ADMIN_DATABASES": ("default", "other")}
+    connections["other"] = connections["default"]
+    yield
+    del connections["other"]
+
+
+@pytest.fixture
+def outside() -> Iterator[Outside]:
+    OUTSIDE.forget()
+    yield OUTSIDE
+    OUTSIDE.forget()
+
+
+@pytest.fixture
+def workshop(keys, settings) -> Iterator[Workshop]:
+    settings.IDEMPOTENCY = {"DATABASES": (keys.alias,)}
+    with patch.dict(registry):
+        yield Workshop(keys.alias)
+    assert not connections[keys.alias].in_atomic_block, "a transaction was left open"
+
+
+@pytest.fixture
+def eu(any_alias, db, settings, sqlite_file):
+    """Another database, with the table of keys and one of effects."""
+    settings.DATABASE_ROUTERS = [KeyRouter("auth.Group")]
+    made = LaboratoryFile(sqlite_file)
+    alias = made.session()
+    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": lambda scope: scope.partition(":")[0]}
+    with connections[alias].schema_editor() as editor:
+        editor.create_model(Group)
+    yield alias
+    with connections[alias].schema_editor() as editor:
+        editor.delete_model(Group)
+    IdempotencyKey.objects.using(alias).all().delete()
+    made.close()

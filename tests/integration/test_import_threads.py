@@ -7,9 +7,10 @@ import sys
 
 import pytest
 
-from tests.integration.test_module_attributes import REFERENCE, SET_UP
+from tests.support.interpreters import python
 from tests.support.releases import ROOT
-from tests.unit.test_importing import python
+
+from .import_helpers import REFERENCE, SET_UP
 
 pytestmark = pytest.mark.wide
 

@@ -4,19 +4,11 @@ import re
 
 import pytest
 
-from tests.support.releases import ROOT
-from tests.unit.test_importing import python
+from tests.support.interpreters import python
+
+from .import_helpers import REFERENCE, SET_UP
 
 pytestmark = pytest.mark.wide
-
-REFERENCE = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8")
-
-SET_UP = """
-import sys, django, django_idempotency
-from django.conf import settings
-settings.configure(INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"])
-django.setup()
-"""
 
 
 def test_a_documented_module_is_imported_when_its_attribute_is_first_used():

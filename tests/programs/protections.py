@@ -25,7 +25,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import TIERS
+from tests.support.tiers import TIERS
 
 PROJECT = Path(__file__).resolve().parents[2]
 PACKAGE = "django_idempotency"

@@ -27,27 +27,4 @@ on_mariadb = pytest.mark.parametrize("backend", ["mysql"], indirect=True)
 on_sqlite = pytest.mark.parametrize("backend", ["sqlite"], indirect=True)
 
 
-_PLAIN = {"sqlite": (LaboratoryFile, "sqlite_file"), "mysql": (LaboratoryOnMariaDB, "mariadb_database")}
-
-
-@pytest.fixture
-def backend(request, django_db_blocker):
-    vendor = getattr(request, "param", connection.vendor)
-    if vendor in _PLAIN:
-        kind, database = _PLAIN[vendor]
-        with django_db_blocker.unblock():
-            made = kind(request.getfixturevalue(database))
-            yield Backend(made)
-            made.close()
-    else:
-        yield Backend(request.getfixturevalue("shared_lab"))
-
-
-@pytest.fixture
-def keys(backend):
-    return backend.session()
-
-
-@pytest.fixture
-def rival(backend):
-    return backend.session()
+PLAIN = {"sqlite": (LaboratoryFile, "sqlite_file"), "mysql": (LaboratoryOnMariaDB, "mariadb_database")}

@@ -10,7 +10,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.models import IdempotencyKey, OldestInFlight
 from django_idempotency.operations import System, operation
 
-from .outside import _outside
+from .outside import OUTSIDE
 from .workshops import run_once
 
 BANK = System("bank", retention=timedelta(hours=8))
@@ -19,7 +19,7 @@ BANK = System("bank", retention=timedelta(hours=8))
 @operation("incident.pay", downstream_takes_keys=True, systems=[BANK])
 def pay(op):
     op.phase("payment", lambda: 1)
-    op.call("debit", _outside.send, system=BANK)
+    op.call("debit", OUTSIDE.send, system=BANK)
     return op.finish(dict)
 
 
@@ -30,10 +30,10 @@ def leave_waiting(number, *, error=TimeoutError, **changes):
         raise error
 
     key = str(uuid4())
-    _outside.answer = fail
+    OUTSIDE.answer = fail
     with pytest.raises(OutcomeUnknown):
         run_once(pay, scope="tests", key=key, parameters={})
-    _outside.works()
+    OUTSIDE.works()
     then = timezone.now() - timedelta(minutes=10, seconds=1)
     first = IdempotencyKey.objects.filter(key=key)
     first.update(**{"claimed_at": then, "lease_expires_at": then, "sweep_after": None} | changes)

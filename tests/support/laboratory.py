@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import copy
 import itertools
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,7 +16,6 @@ from importlib import resources
 from typing import Any
 
 import psycopg
-import pytest
 from django.apps import apps
 from django.core.management import call_command
 from django.db import connection, connections
@@ -30,7 +28,7 @@ from django_idempotency.retention.intervals import horizon
 
 from .waiting import eventually
 
-_numbers = itertools.count(1)
+numbers = itertools.count(1)
 
 
 class Laboratory:
@@ -55,7 +53,7 @@ class Laboratory:
         escaped = {name: value.replace(" ", "\\ ") for name, value in given.items()}
         text = " ".join(f"-c {name}={value}" for name, value in escaped.items())
         entry["OPTIONS"] = entry["OPTIONS"] | {"options": text} | (options or {})
-        return self._known_as(f"lab{next(_numbers)}", entry | {"NAME": self.database} | changes)
+        return self._known_as(f"lab{next(numbers)}", entry | {"NAME": self.database} | changes)
 
     def _known_as(self, alias: str, entry: dict[str, Any]) -> str:
         connections.settings[alias] = entry
@@ -96,29 +94,15 @@ class Laboratory:
             "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
             " AND state = 'active' AND pid <> pg_backend_pid()"
         )
-        with psycopg.connect(**_server_parameters(self.database), autocommit=True) as observer:
+        with psycopg.connect(**server_parameters(self.database), autocommit=True) as observer:
             eventually(
                 lambda: [count for (count,) in observer.execute(waiting) if count >= sessions],
                 f"{sessions} session(s) wait",
             )
 
 
-def _server_parameters(database: str) -> dict[str, Any]:
+def server_parameters(database: str) -> dict[str, Any]:
     return connection.get_connection_params() | {"dbname": database, "cursor_factory": None}
-
-
-@pytest.fixture(scope="session")
-def laboratory_database(django_db_blocker) -> Iterator[str]:
-    if connection.vendor != "postgresql":
-        pytest.skip("this is about PostgreSQL")
-    # Each folder that takes this fixture in has one of its own.
-    name = f"{connection.settings_dict['NAME'][:40]}_lab_{os.getpid()}_{next(_numbers)}"
-    with psycopg.connect(**_server_parameters("postgres"), autocommit=True) as server:
-        server.execute(sql.SQL("CREATE DATABASE {} TEMPLATE template0").format(sql.Identifier(name)))
-        yield name
-        if name in _shelves:
-            _shelves.pop(name).close()
-        server.execute(sql.SQL("DROP DATABASE {} WITH (FORCE)").format(sql.Identifier(name)))
 
 
 _AS_IT_IS = """
@@ -147,7 +131,7 @@ class Shelf:
 
     def __init__(self, database: str) -> None:
         self._database = database
-        self._server = psycopg.connect(**_server_parameters(database), autocommit=True)
+        self._server = psycopg.connect(**server_parameters(database), autocommit=True)
         self._clean: list[tuple[str, tuple[date, date]]] = []
         self._as_migrated: dict[str, tuple[str, set[str]]] = {}
 
@@ -164,7 +148,7 @@ class Shelf:
             self._put_back(made.schema, days)
 
     def _migrate(self) -> str:
-        schema = f"lab{next(_numbers)}"
+        schema = f"lab{next(numbers)}"
         self._server.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(schema)))
         made = Laboratory(self._database, schema)
         call_command("migrate", "django_idempotency", database=made.session(), verbosity=0)
@@ -197,49 +181,14 @@ class Shelf:
         return str(found)
 
 
-_shelves: dict[str, Shelf] = {}
+shelves: dict[str, Shelf] = {}
 
 
 @contextmanager
 def laboratory_in(database: str) -> Iterator[Laboratory]:
-    shelf = _shelves.get(database) or _shelves.setdefault(database, Shelf(database))
+    shelf = shelves.get(database) or shelves.setdefault(database, Shelf(database))
     with shelf.laboratory() as made:
         yield made
-
-
-@pytest.fixture
-def lab(laboratory_database, django_db_blocker) -> Iterator[Laboratory]:
-    """A schema that this test may do anything to."""
-    with django_db_blocker.unblock(), laboratory_in(laboratory_database) as made:
-        yield made
-
-
-@pytest.fixture(scope="session")
-def shared_schema(laboratory_database, django_db_blocker) -> Iterator[str]:
-    """A schema for tests that only use the tables, each with keys of its own."""
-    # Blocked again while other tests run, or those without a mark would reach a database.
-    with django_db_blocker.unblock(), laboratory_in(laboratory_database) as made, django_db_blocker.block():
-        yield made.schema
-
-
-@pytest.fixture
-def shared_lab(laboratory_database, shared_schema, django_db_blocker) -> Iterator[Laboratory]:
-    with django_db_blocker.unblock():
-        made = Laboratory(laboratory_database, shared_schema)
-        made.session()
-        yield made
-        made.close()
-
-
-@pytest.fixture(scope="session")
-def sqlite_file(tmp_path_factory, django_db_blocker) -> str:
-    """A file of SQLite's with the tables of the app, whatever database the other tests use."""
-    path = str(tmp_path_factory.mktemp("sqlite") / "keys.sqlite3")
-    with django_db_blocker.unblock():
-        made = LaboratoryFile(path)
-        call_command("migrate", "django_idempotency", database=made.session(), verbosity=0)
-        made.close()
-    return path
 
 
 SQLITE_IS_LOCKED = "OperationalError SQLITE_BUSY" if sys.version_info >= (3, 11) else "OperationalError"
@@ -256,23 +205,7 @@ class LaboratoryFile(Laboratory):
         entry = copy.deepcopy(connections.settings["default"])
         entry |= {"ENGINE": "django.db.backends.sqlite3", "NAME": self.database} | changes
         entry["OPTIONS"] = {"transaction_mode": "IMMEDIATE", "timeout": 0.05} | (options or {})
-        return self._known_as(f"lite{next(_numbers)}", entry)
-
-
-@pytest.fixture(scope="session")
-def mariadb_database(django_db_blocker) -> Iterator[str]:
-    if connection.vendor != "mysql":
-        pytest.skip("this is about MariaDB and MySQL")
-    name = f"{connection.settings_dict['NAME'][:40]}_lab_{os.getpid()}_{next(_numbers)}"
-    with django_db_blocker.unblock(), connection._nodb_cursor() as cursor:
-        # The tables of the package must not depend on the default of their database.
-        cursor.execute(f"CREATE DATABASE {name} CHARACTER SET utf8mb3")
-        made = LaboratoryOnMariaDB(name)
-        call_command("migrate", "django_idempotency", database=made.session(), verbosity=0)
-        made.close()
-    yield name
-    with django_db_blocker.unblock(), connection._nodb_cursor() as cursor:
-        cursor.execute(f"DROP DATABASE {name}")
+        return self._known_as(f"lite{next(numbers)}", entry)
 
 
 class LaboratoryOnMariaDB(Laboratory):
@@ -284,7 +217,7 @@ class LaboratoryOnMariaDB(Laboratory):
     def session(self, *, options: dict[str, Any] | None = None, **changes: Any) -> str:
         entry = copy.deepcopy(connections.settings["default"])
         entry["OPTIONS"] = entry["OPTIONS"] | (options or {})
-        return self._known_as(f"lab{next(_numbers)}", entry | {"NAME": self.database} | changes)
+        return self._known_as(f"lab{next(numbers)}", entry | {"NAME": self.database} | changes)
 
 
 def empty(alias: str) -> None:

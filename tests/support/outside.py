@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 from uuid import uuid4
@@ -45,37 +45,30 @@ def _time_out(key: str) -> Any:
     raise TimeoutError("4111-1111 did not answer")
 
 
-_outside = Outside()
+OUTSIDE = Outside()
 
 
 @operation("tests.takes_keys", downstream_takes_keys=True)
 def takes_keys(op: Op, *, number: int = 1) -> Answer:
     """A call that may be sent again."""
-    answer = op.call("send", _outside.send)
+    answer = op.call("send", OUTSIDE.send)
     return op.finish(lambda: {"number": number, "answer": answer})
 
 
 @operation("tests.takes_no_keys")
 def takes_no_keys(op: Op, *, number: int = 1) -> Answer:
     """A call that only a person can find out about."""
-    answer = op.call("send", _outside.send)
+    answer = op.call("send", OUTSIDE.send)
     return op.finish(lambda: {"number": number, "answer": answer})
-
-
-@pytest.fixture
-def outside() -> Iterator[Outside]:
-    _outside.forget()
-    yield _outside
-    _outside.forget()
 
 
 def held(called: Operation = takes_keys, *, scope: str = "tests", **parameters: Any) -> IdempotencyKey:
     """An operation whose call had no answer, and whose lease lapsed an hour ago."""
     key = str(uuid4())
-    _outside.is_silent()
+    OUTSIDE.is_silent()
     with pytest.raises(OutcomeUnknown):
         run_once(called, scope=scope, key=key, parameters=parameters)
-    _outside.works()
+    OUTSIDE.works()
     return lapse(IdempotencyKey.objects.get(key=key))
 
 

@@ -1,30 +1,17 @@
-"""Models that exist for one test, and views with preconditions for them."""
+"""Serializers, actions and checks for the models that the fixture ``make_model`` makes."""
 
-import pytest
-from concurrency import fields as concurrency_fields
+from concurrency import fields as concurrency_fields  # noqa: F401 - tests take it from here, for the line below
 from django.contrib.auth.models import User
-from django.db import connection, models
 from django.db.models.signals import post_migrate
-from django.test.utils import isolate_apps
 from rest_framework.decorators import action
 from rest_framework.response import Response
 from rest_framework.routers import SimpleRouter
 from rest_framework.serializers import ModelSerializer
 from rest_framework.viewsets import ModelViewSet
 
-from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
+from django_idempotency.drf import PreconditionMixin
 
 from .accounts import serve
-
-__all__ = [
-    "action_that",
-    "assert_each_tag_passes_once",
-    "concurrency_fields",
-    "make_model",
-    "save",
-    "serializer_of",
-    "serve_model",
-]
 
 # django-concurrency would create triggers after other tests, when the tables of these tests are gone.
 post_migrate.disconnect(dispatch_uid="post_syncdb_concurrency_handler")
@@ -35,34 +22,13 @@ def serializer_of(model):
     return type("Serializer", (ModelSerializer,), {"Meta": meta})
 
 
-@pytest.fixture
-def make_model(committed):
-    def make(name="Order", base=models.Model, **attributes):
-        if base is models.Model:
-            texts = {each: models.CharField(max_length=20, default="old") for each in ("name", "note")}
-            attributes = {**texts, "version": models.PositiveIntegerField(default=1), **attributes}
-        meta = type("Meta", (), {"app_label": "versioned"})
-        made.append(type(name, (base,), {"__module__": __name__, "Meta": meta, **attributes}))
-        with connection.schema_editor() as editor:
-            editor.create_model(made[-1])
-        return made[-1]
+def prepare_serving(settings, mixins):
+    """Return a function that serves a model in a viewset with preconditions and these mixins."""
 
-    made = []
-    with isolate_apps():
-        yield make
-    with connection.schema_editor() as editor:
-        for model in reversed(made):
-            editor.delete_model(model)
-
-
-@pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])
-def serve_model(request, settings):
     def serve_model(model, **attributes):
         attributes = {"queryset": model.objects.all(), "serializer_class": serializer_of(model), **attributes}
         router = SimpleRouter()
-        router.register(
-            "accounts", type("Orders", (*request.param, PreconditionMixin, ModelViewSet), attributes), "order"
-        )
+        router.register("accounts", type("Orders", (*mixins, PreconditionMixin, ModelViewSet), attributes), "order")
         return serve(settings, User(pk=1), router.urls)
 
     settings.IDEMPOTENCY = {"METHODS": ["POST", "PUT", "PATCH", "DELETE"]}
@@ -95,3 +61,7 @@ def assert_each_tag_passes_once(send, order):
         order.refresh_from_db()
         tag = response["ETag"]
         assert (order.name, tag, response.json()["version"]) == (name, f'"{order.version}"', order.version)
+
+
+def stored(model):
+    return model.objects.using("default").values_list("name", "note", "version").get()

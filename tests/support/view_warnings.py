@@ -1,16 +1,8 @@
 """The warnings about what a view does after its operation. No recipe may cause them."""
 
-import pytest
-
 LATE_WRITE = "after its operation had returned"
 LOST_REDIRECT = "a redirect that its operation has not recorded"
 
 
 def find_view_warnings(messages):
     return [message for message in messages if LATE_WRITE in message or LOST_REDIRECT in message]
-
-
-@pytest.fixture
-def no_view_warnings(caplog):
-    yield
-    assert find_view_warnings(record.getMessage() for record in caplog.get_records("call")) == []

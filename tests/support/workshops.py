@@ -7,10 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
 from typing import Any
-from unittest.mock import patch
 from uuid import uuid4
 
-import pytest
 from django.db import OperationalError, connections
 from django.utils import timezone
 
@@ -136,14 +134,6 @@ class Workshop:
         with connections[self.alias].cursor() as cursor:
             cursor.execute(question, arguments)
             return cursor.fetchall() if cursor.description else []
-
-
-@pytest.fixture
-def workshop(keys, settings) -> Iterator[Workshop]:
-    settings.IDEMPOTENCY = {"DATABASES": (keys.alias,)}
-    with patch.dict(registry):
-        yield Workshop(keys.alias)
-    assert not connections[keys.alias].in_atomic_block, "a transaction was left open"
 
 
 def run_once(called: Operation, *, scope: str, key: str, parameters: dict[str, Any]) -> Answer:

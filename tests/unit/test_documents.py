@@ -14,6 +14,7 @@ from django.utils.safestring import mark_safe
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.values.documents import NotStorable, as_document, sorted_by_name
+from tests.support.json_values import json_values
 
 
 class Colour(str, Enum):
@@ -132,14 +133,6 @@ def test_members_are_sorted_so_that_a_resumed_run_meets_them_in_the_same_order()
 @given(st.floats(allow_nan=False, allow_infinity=False))
 def test_no_float_is_changed_by_more_than_its_form(value):
     assert float(as_document(value, "it")) == value
-
-
-text = st.text(st.characters(codec="utf-8", exclude_characters="\0"), max_size=8)
-json_values = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.floats(-1e15, 1e15) | text,
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(text, inner, max_size=4),
-    max_leaves=20,
-)
 
 
 @given(json_values)

@@ -10,6 +10,8 @@ from django_idempotency.core.errors import IdempotencyError
 from django_idempotency.core.request_outcomes import RequestOutcome, outcome_of
 from django_idempotency.http.problems import STATUSES
 
+from .error_helpers import instance
+
 # As published: clients branch on these, so a slug or a status that changes breaks them.
 PUBLISHED = {
     "missing-key": 400,
@@ -31,29 +33,11 @@ PUBLISHED = {
     "silent-too-long": 500,
     "broken-transaction": 500,
 }
-ARGUMENTS = {
-    errors.MissingKey: ("the Idempotency-Key header",),
-    errors.MalformedKey: ("it is empty",),
-    errors.MalformedFirstSent: ("(what is wrong with it)",),
-    errors.TooLate: (800_000.0, 604_800.0),
-    errors.MalformedBody: ("it is not UTF-8",),
-    errors.InProgress: (2.5,),
-    errors.Held: (60.0,),
-    errors.LeaseLost: (3.0,),
-    errors.StoreUnavailable: ("OperationalError", 7.0),
-    errors.OutcomeUnknown: (4.0,),
-    errors.TransactionConflict: (1.0,),
-    errors.ResponseNotStored: (201, [("Location", "/charges/7")]),
-}
 
 
 def every_error():
     classes = [each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, IdempotencyError)]
     return [each for each in classes if not each.__name__.startswith("_") and each is not IdempotencyError]
-
-
-def instance(cls):
-    return cls(*ARGUMENTS.get(cls, ()))
 
 
 def test_slugs_and_statuses_are_as_published():

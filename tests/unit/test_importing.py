@@ -2,25 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 import django_idempotency
-
-
-def python(script, **environment):
-    """Run in a process of its own, without settings."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("DJANGO_", "DATABASE_"))}
-    return subprocess.run(
-        [sys.executable, "-W", "error", "-c", script],
-        env=kept | environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+from tests.support.interpreters import python
 
 
 def test_what_settings_and_clients_are_written_with_imports_no_django():

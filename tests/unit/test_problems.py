@@ -13,7 +13,8 @@ from django_idempotency.core import errors
 from django_idempotency.core.keys import record_id
 from django_idempotency.http.problems import STATUSES, problem_response
 from django_idempotency.keys import from_form
-from tests.unit.test_errors import instance
+
+from .error_helpers import instance
 
 
 def test_each_refusal_is_a_problem_document(subtests):

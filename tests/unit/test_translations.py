@@ -12,10 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.packaging import installed_wheel
 from tests.support.walkthrough import REPOSITORY
-
-__all__ = ["installed_wheel"]
 
 PACKAGE = REPOSITORY / "django_idempotency"
 pytestmark = pytest.mark.thorough

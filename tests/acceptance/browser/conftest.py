@@ -24,11 +24,7 @@ from tests.support.commits import delete_everything
 from tests.support.records import claim, held, seal_many, stale
 from tests.support.servers import served
 
-PAY, REFUND, EXPORT = (
-    "shop.views.ChargeViewSet:create:POST",
-    "shop.views.RefundViewSet:create:POST",
-    "shop.views.export:POST",
-)
+from .dashboard_helpers import EXPORT, PAY, REFUND
 
 
 @pytest.fixture(scope="module")

@@ -1,18 +1,17 @@
 """The forms of the REST framework's browsable API, where a key is required."""
 
 import pytest
-from django.contrib.auth.models import Group
+from django.conf import settings
+from django.contrib.auth.models import Group, User
+from django.test import Client
 
 from django_idempotency.models import IdempotencyKey
 from tests.support.browser import browsing
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.recipes import find_recipe
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-from .test_forms import browser, closed_gate
-
-__all__ = ["browser", "committed_on_server", "quick_flush"]
+from .form_helpers import closed_gate
 
 
 @pytest.fixture(scope="module")
@@ -31,6 +30,15 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
         browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
     ):
         yield opened
+
+
+@pytest.fixture
+def browser(committed_on_server, opened):
+    """What a test adds is committed, and there for the server."""
+    client = Client()
+    client.force_login(User.objects.create_superuser("ann"))
+    opened.log_in(client.cookies[settings.SESSION_COOKIE_NAME].value)
+    return opened
 
 
 def submit(browser, tab, field, value):

@@ -14,7 +14,7 @@ from example_project.payments import services
 from example_project.payments.models import Account
 from tests.support.bank import Bank
 
-from .test_dashboard import LIST, SCREENSHOTS, size_of_png
+from .dashboard_helpers import LIST, SCREENSHOTS, size_of_png
 
 pytestmark = pytest.mark.django_db
 

@@ -9,10 +9,7 @@ from django.contrib.auth.models import Group, User
 
 from example_project.payments.models import Order
 from tests.support.browser import browsing, find_program
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
-
-__all__ = ["committed_on_server", "quick_flush"]
 
 KY = "ky@2.2.0"
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-import struct
 from itertools import pairwise
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -15,13 +13,9 @@ from selenium.webdriver.common.keys import Keys
 
 from django_idempotency.models import OutcomeCount
 
-from .conftest import EXPORT, PAY, REFUND
+from .dashboard_helpers import APP, EXPORT, LIST, PAGE, PAY, REFUND, SCREENSHOTS, size_of_png
 
-APP = "/admin/django_idempotency/"
-LIST = f"{APP}idempotencykey/"
-PAGE = f"{LIST}dashboard/"
 STORE = f"{LIST}store/"
-SCREENSHOTS = Path(__file__).resolve().parents[3] / "docs/_static"
 
 # What the server shows is committed by a fixture of the module; this is for what is compared with it.
 pytestmark = pytest.mark.django_db
@@ -242,12 +236,6 @@ def test_the_documentation_has_pictures_of_it(browser, tmp_path, scheme):
     browser.picture(taken, height=browser.ask("return document.documentElement.scrollHeight"))
     width, height = size_of_png(taken)
     assert size_of_png(published) == (width, pytest.approx(height, rel=0.1))
-
-
-def size_of_png(path):
-    header = path.read_bytes()[:24]
-    assert header.startswith(b"\x89PNG")
-    return struct.unpack(">II", header[16:24])
 
 
 def luminance(colour):

@@ -10,13 +10,10 @@ from django.test import Client
 
 from example_project.payments.models import Order
 from tests.support.browser import browsing
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
 from tests.support.waiting import eventually
 
-from .test_forms import click_until_another_page_comes
-
-__all__ = ["committed_on_server", "quick_flush"]
+from .form_helpers import click_until_another_page_comes
 
 
 @pytest.fixture(scope="module")

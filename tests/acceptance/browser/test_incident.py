@@ -9,7 +9,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.ages import needs_review
 from tests.support.incidents import leave_waiting, record_backlog
 
-from .test_dashboard import PAGE
+from .dashboard_helpers import PAGE
 
 pytestmark = pytest.mark.django_db
 

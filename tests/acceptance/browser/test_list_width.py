@@ -9,8 +9,7 @@ from django.utils import timezone
 from django_idempotency.core.causes import Cause
 from tests.support.reviews import in_review
 
-from .conftest import PAY
-from .test_dashboard import LIST, PAGE
+from .dashboard_helpers import LIST, PAGE, PAY
 
 pytestmark = pytest.mark.django_db
 

@@ -7,14 +7,10 @@ from django.contrib.auth.models import User
 from rest_framework.authtoken.models import Token
 
 from example_project.storefront.models import Order
-from tests.packages.extras.stripe_fixtures import shared_stand_in, stand_in
 from tests.packages.extras.stripe_stand_in import error
 from tests.support.browser import browsing
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import served
 from tests.support.waiting import eventually
-
-__all__ = ["committed_on_server", "quick_flush", "shared_stand_in", "stand_in"]
 
 UNEXPECTED_STATE = {
     "type": "invalid_request_error",

@@ -10,8 +10,7 @@ from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.storage.ages import claims_in_flight
 from tests.support.reviews import in_review
 
-from .conftest import PAY, REFUND
-from .test_dashboard import PAGE, SCREENSHOTS, size_of_png
+from .dashboard_helpers import PAGE, PAY, REFUND, SCREENSHOTS, size_of_png
 
 
 @pytest.fixture(scope="module")

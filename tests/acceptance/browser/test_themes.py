@@ -11,15 +11,12 @@ from django.db import connection
 from selenium.common.exceptions import ElementClickInterceptedException
 
 from django_idempotency.core.causes import Cause
-from tests.integration.admin.test_actions import staff
+from tests.integration.admin.action_helpers import staff
 from tests.support.backlogs import copy_claim
 from tests.support.browser import browsing
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.reviews import ids_in_review, in_review
 from tests.support.servers import served
 from tests.support.waiting import eventually
-
-__all__ = ["committed_on_server", "quick_flush"]
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 

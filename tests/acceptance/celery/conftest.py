@@ -15,14 +15,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.brokers import KINDS, Broker, broker_of
-from tests.support.fixtures import committed_on_server, quick_flush
-from tests.support.processors import control, processor, shared_processor
 from tests.support.servers import url_of_tests
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-__all__ = ["committed_on_server", "control", "processor", "quick_flush", "shared_processor"]
 
 
 class CeleryProcess:

@@ -4,11 +4,8 @@ import pytest
 from django.db import connection
 
 from django_idempotency.conf import problems
-from tests.support.fixtures import empty_database
 
 from .ledgers import FLAWLESS, REFUSED_THEN_ANSWERED, SWEPT_THEN_PRUNED, Ledger, execute
-
-__all__ = ["empty_database"]
 
 pytestmark = [
     pytest.mark.thorough,

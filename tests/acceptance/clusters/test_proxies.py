@@ -11,12 +11,9 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import connection
 
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.recipes import find_recipe
 from tests.support.servers import served
 from tests.support.waiting import eventually
-
-__all__ = ["committed_on_server", "quick_flush"]
 
 pytestmark = pytest.mark.thorough
 

@@ -6,23 +6,8 @@ import pytest
 from django.db import connections
 
 from django_idempotency import failpoints
-from tests.support.fixtures import committed_on_server, crowd, payer, quick_flush, what_the_server_says
-from tests.support.laboratory import lab, laboratory_database, mariadb_database, shared_lab, shared_schema, sqlite_file
 from tests.support.pauses import Failpoints
-
-__all__ = [
-    "committed_on_server",
-    "crowd",
-    "lab",
-    "laboratory_database",
-    "mariadb_database",
-    "payer",
-    "quick_flush",
-    "shared_lab",
-    "shared_schema",
-    "sqlite_file",
-    "what_the_server_says",
-]
+from tests.support.server_logs import printing_the_log
 
 
 @pytest.fixture
@@ -54,3 +39,9 @@ def short_leases(configure):
 def atomic_requests(monkeypatch):
     """Every connection that is opened during the test has ATOMIC_REQUESTS on."""
     monkeypatch.setitem(connections.settings["default"], "ATOMIC_REQUESTS", True)
+
+
+@pytest.fixture(autouse=True)
+def what_the_server_says(request):
+    with printing_the_log(request):
+        yield

@@ -14,11 +14,8 @@ from example_project.demo.processor import Fault
 from example_project.payments import processor as client
 from example_project.payments.models import Account, CardPayment, LedgerEntry, Transfer
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record
-from tests.support.processors import control, processor, shared_processor
 from tests.support.servers import url_of_tests
 from tests.support.sweepers import Sweepers
-
-__all__ = ["control", "processor", "shared_processor"]
 
 AMOUNT = 42_00
 SWEEPERS, STALE = 8, 200

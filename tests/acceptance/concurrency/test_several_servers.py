@@ -32,10 +32,7 @@ from example_project.demo.postgres import (
     chosen_version,
     find_binaries,
 )
-from tests.support.fixtures import any_alias
 from tests.support.waiting import eventually
-
-__all__ = ["any_alias"]
 
 pytestmark = pytest.mark.thorough
 

@@ -1,13 +1,9 @@
-from tests.support.fixtures import committed_on_server, crowd, payer, quick_flush, what_the_server_says
-from tests.support.processors import control, processor, shared_processor
+import pytest
 
-__all__ = [
-    "committed_on_server",
-    "control",
-    "crowd",
-    "payer",
-    "processor",
-    "quick_flush",
-    "shared_processor",
-    "what_the_server_says",
-]
+from tests.support.server_logs import printing_the_log
+
+
+@pytest.fixture(autouse=True)
+def what_the_server_says(request):
+    with printing_the_log(request):
+        yield

@@ -1,33 +1,20 @@
-"""The operation, views and fixtures that the tests of PHASED mode share."""
+"""The operation and the views that the tests of PHASED mode share."""
 
 from __future__ import annotations
 
 import itertools
 from datetime import timedelta
-from unittest.mock import patch
 
-import pytest
 from django.utils import timezone
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.claims.claim import current_claim
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, operation
-from django_idempotency.operations.definitions import registry
-from django_idempotency.recovery import sweeping
 
 from .site import Handling, effect
 from .ways import Reply
 
 _numbers = itertools.count(1)
-
-
-@pytest.fixture(autouse=True)
-def own_registry():
-    sweeping.load_operations()  # A sweep would import them only once, and this would forget them.
-    with patch.dict(registry):
-        yield
-    assert current_claim.get() is None
 
 
 class Outside:
@@ -43,16 +30,6 @@ class Outside:
         if isinstance(answer, BaseException):
             raise answer
         return answer
-
-
-@pytest.fixture
-def outside():
-    return Outside()
-
-
-@pytest.fixture
-def pay(outside):
-    return payment(outside)
 
 
 def payment(outside, **how):

@@ -15,7 +15,6 @@ from urllib.parse import urlencode
 import pytest
 from django.core.files.uploadhandler import FileUploadHandler, StopUpload
 from django.core.handlers.wsgi import LimitedStream
-from django.db import connection
 from django.http import RawPostDataException, UnreadablePostError
 from django.test import RequestFactory
 from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
@@ -34,6 +33,7 @@ from django_idempotency.http.bodies import read_body
 from django_idempotency.keys import from_body, from_form, from_header
 from tests.support.multipart import multipart
 
+from .shared_checks import Untouched, send_slowly_as_stranger
 from .site import KEY, REPLAYED, Handling, assert_replays, problem, records
 from .table import answers
 from .ways import Reply, api_class, every_framework, function, viewset
@@ -41,22 +41,6 @@ from .ways import Reply, api_class, every_framework, function, viewset
 pytestmark = pytest.mark.usefixtures("committed")
 
 PAGE = ("page", "page.txt", "text/plain", b"a page")
-
-
-class Untouched(io.RawIOBase):
-    """A body that is on its way: who reads it would wait."""
-
-    def read(self, *size):
-        raise AssertionError("somebody waits for the body")
-
-
-def send_slowly_as_stranger(site):
-    """Fail if the request waits for its body, or takes a connection."""
-    sent = {"headers": {KEY: "a-key"}, "wsgi.input": Untouched()}
-    with patch.object(connection, "ensure_connection") as connect:
-        response = site.client(None).generic("POST", "/things/", b"{}", "application/json", **sent)
-    connect.assert_not_called()
-    return response
 
 
 def upload_as_stranger(site):

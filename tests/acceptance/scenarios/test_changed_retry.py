@@ -13,32 +13,11 @@ from django_idempotency import KeyReused
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.functions import once
 
-from .phased_helpers import lapse, outside, own_registry, pay, payment, put_up, three_lines
-from .site import BODY, problem
+from .phased_helpers import payment, put_up, three_lines
+from .shared_checks import CHANGED, assert_advises_no_new_key_until_the_payment_has_ended
 from .ways import every_framework, function
 
-__all__ = ["outside", "own_registry", "pay"]
-
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
-
-CHANGED = BODY | {"token": "another"}
-
-
-def assert_advises_no_new_key_until_the_payment_has_ended(site, way, pay, outside):
-    outside.answers = [TimeoutError()]
-    put_up(site, way, three_lines(pay))
-    assert site.send().status_code == 503
-    refused = site.send(body=CHANGED)
-    assert (refused.status_code, problem(refused), refused.json()["unfinished"]) == (422, "key-reused", True)
-    assert "unfinished" in refused.json()["detail"]
-    assert "new key" not in refused.json()["detail"]
-    assert "Retry-After" not in refused.headers
-
-    lapse()
-    assert site.send().status_code == 201
-    refused = site.send(body=CHANGED).json()
-    assert "new key" in refused["detail"]
-    assert "unfinished" not in refused
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_registry", "committed")]
 
 
 @every_framework

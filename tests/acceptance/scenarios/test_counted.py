@@ -21,14 +21,11 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.storage import store_for
 from tests.support.crowds import Crowd
 from tests.support.leases import let_leases_lapse
-from tests.support.listening import heard
 from tests.support.modes import LEASED
 
 from .site import Handling, effect, problem, records, rows
 from .table import answers, raises
 from .ways import Reply, every_framework, function, viewset
-
-__all__ = ["heard"]
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 

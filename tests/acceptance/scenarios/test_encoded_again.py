@@ -12,14 +12,12 @@ from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
 
 from django_idempotency import FingerprintRules
 
-from .phased_helpers import outside, own_registry, pay, put_up, three_lines
+from .phased_helpers import put_up, three_lines
 from .site import BODY, Handling, assert_replays, problem, rows
 from .table import answers
 from .ways import every_framework, function
 
-__all__ = ["outside", "own_registry", "pay"]
-
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_registry", "committed")]
 
 JSON, FORM = "application/json", "application/x-www-form-urlencoded"
 LARGE = BODY | {"note": "n" * 300_000}

@@ -23,26 +23,12 @@ from django_idempotency.operations import operation
 from example_project.payments.models import Transfer
 from tests.support.crowds import Crowd
 
+from .shared_checks import find_keepers_of_an_exception
 from .site import assert_replays, effect, records, rows
 from .ways import Reply, function, viewset
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL keeps cursors")
-
-
-def find_keepers_of_an_exception(site, way):
-    """Return the objects of the package that still have the exception of a view after its request."""
-    error = Http404()
-
-    def handle(call):
-        raise error
-
-    site.add(way(handle, {"required": False}))
-    assert site.send(None).status_code == 404
-    # Not by a weak reference: in some releases, other libraries keep the frames of each view in a cycle.
-    keepers = gc.get_referrers(error)
-    keepers += gc.get_referrers(*(each for each in keepers if type(each) is dict))
-    return [each for each in keepers if type(each).__module__.startswith("django_idempotency.")]
 
 
 def test_the_exception_of_a_view_is_not_kept(site):

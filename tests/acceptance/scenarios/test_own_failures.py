@@ -23,13 +23,11 @@ from django_idempotency.operations import Declined, NotExecuted, System, operati
 from django_idempotency.outbound import send_request
 from django_idempotency.recovery.sweeping import SweepOutcome, sweep
 
-from .phased_helpers import lapse, own_registry, put_up, three_lines
+from .phased_helpers import lapse, put_up, three_lines
 from .site import problem
 from .ways import viewset
 
-__all__ = ["own_registry"]
-
-pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_registry", "committed")]
 
 CALL = "the call 'charge' to 'bank'"
 WRONG_KEY = f"{CALL} was not executed (turned away with the HTTP status 401; check the API key and its rights)"

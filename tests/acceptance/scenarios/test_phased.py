@@ -22,14 +22,12 @@ from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
 
-from .phased_helpers import _numbers, lapse, outside, own_registry, pay, payment, put_up, three_lines
+from .phased_helpers import _numbers, lapse, payment, put_up, three_lines
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import api_exception, raises
 from .ways import Reply, every_framework, function, viewset
 
-__all__ = ["outside", "own_registry", "pay"]
-
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = pytest.mark.usefixtures("own_registry", "committed")
 
 
 # --- to its end ---

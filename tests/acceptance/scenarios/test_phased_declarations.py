@@ -19,16 +19,13 @@ from django_idempotency.operations import MisusedOperation, NotStorable
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
-from tests.support.listening import heard
 from tests.support.workshops import run_once
 
-from .phased_helpers import lapse, outside, own_registry, pay, payment, put_up, three_lines
+from .phased_helpers import lapse, payment, put_up, three_lines
 from .site import REPLAYED, problem, records, rows
 from .ways import Reply, function, viewset
 
-__all__ = ["heard", "outside", "own_registry", "pay"]
-
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = pytest.mark.usefixtures("own_registry", "committed")
 
 
 def test_two_operations_in_one_view_are_loud_and_the_first_stands(site, pay, outside):

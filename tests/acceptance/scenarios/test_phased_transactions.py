@@ -18,16 +18,14 @@ from django_idempotency.operations import Happened, operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 
-from .phased_helpers import _numbers, lapse, outside, own_registry, pay, payment, put_up, three_lines
+from .phased_helpers import _numbers, lapse, payment, put_up, three_lines
 from .rest_framework_helpers import Envelope
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import raises
 from .transaction_helpers import END_SESSION, end_session
 from .ways import Reply, every_framework, function, viewset
 
-__all__ = ["outside", "own_registry", "pay"]
-
-pytestmark = pytest.mark.usefixtures("committed")
+pytestmark = pytest.mark.usefixtures("own_registry", "committed")
 
 
 @every_framework

@@ -41,8 +41,6 @@ from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
 from .table import answers, api_exception, marks_for_rollback, raises
 from .ways import Reply, viewset
 
-__all__ = ["Envelope"]
-
 pytestmark = pytest.mark.usefixtures("committed")
 
 
@@ -494,7 +492,7 @@ class TestData:
 
     @pytest.mark.parametrize("answer", [Reply(201, {"id": [1, None]}), Reply(204), HttpResponse("<p>", status=201)])
     def test_an_envelope_is_as_full_around_a_replay(self, site, settings, answer):
-        settings.MIDDLEWARE = [f"{__name__}.Envelope", *settings.MIDDLEWARE]
+        settings.MIDDLEWARE = [f"{Envelope.__module__}.Envelope", *settings.MIDDLEWARE]
         site.add(viewset(Handling(lambda call: answer), {}))
         first = site.send()
         assert_replays(site.send(), first)
@@ -509,7 +507,7 @@ class TestData:
             def render(self, data, *_):
                 return str(data)
 
-        settings.MIDDLEWARE = [f"{__name__}.Envelope", *settings.MIDDLEWARE]
+        settings.MIDDLEWARE = [f"{Envelope.__module__}.Envelope", *settings.MIDDLEWARE]
         site.add(viewset(Handling(answers()), {}, renderer_classes=[Text]))
         assert site.send(None).json()["result"]["type"].endswith("#missing-key")
 

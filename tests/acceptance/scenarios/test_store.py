@@ -32,15 +32,12 @@ from django_idempotency.operations import operation
 from django_idempotency.storage.postgres import PostgresStore
 from django_idempotency.transactions.connecting import own_connection
 from example_project.payments.models import Transfer
-from tests.support.listening import heard
 from tests.support.modes import LEASED
 from tests.support.waiting import eventually
 
 from .site import Handling, effect, problem, records, rows
 from .table import answers, raises
 from .ways import Reply, every_framework, function, viewset
-
-__all__ = ["heard"]
 
 pytestmark = pytest.mark.usefixtures("committed")
 postgres_only = pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")

@@ -2,45 +2,20 @@
 
 from __future__ import annotations
 
-import logging
 import re
 
 import pytest
 
-from django_idempotency.keys import from_body, from_header
+from django_idempotency.keys import from_body
 from tests.support.recipes import run_recipe
 from tests.support.walkthrough import REPOSITORY
 
+from .shared_checks import OTHER, assert_names_the_header_and_its_advice_works, warnings_in
 from .site import Handling, assert_replays, problem, rows
 from .table import answers
 from .ways import WAYS, every_framework, viewset
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
-
-OTHER = {"X-Idempotency-Key": "private-value"}
-
-
-def warnings_in(caplog):
-    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
-
-
-def assert_names_the_header_and_its_advice_works(site, way, caplog):
-    site.add(way(Handling(answers()), {"required": False}))
-    assert [site.send(None, headers=OTHER).status_code for _ in range(2)] == [201, 201]
-    assert rows() == 2
-    (warning,) = warnings_in(caplog)
-    assert "ignores the X-Idempotency-Key header" in warning
-    assert "things" in warning.lower()
-    assert "private-value" not in caplog.text
-
-    site.begin_again()
-    advised = eval(warning.partition("key=")[2], {"from_header": from_header})
-    site.add(way(Handling(answers()), {"required": False, "key": advised}))
-    for key, headers in [(None, OTHER), ("usual", {})]:
-        first = site.send(key, headers=headers)
-        assert_replays(site.send(key, headers=headers), first)
-    assert site.send(None).status_code == 201
-    assert rows() == 3
 
 
 @pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)

@@ -13,8 +13,6 @@ from unittest.mock import Mock
 import pytest
 from django.contrib.admin import ModelAdmin, site
 from django.contrib.admin.models import LogEntry
-from django.contrib.auth.models import Permission, User
-from django.contrib.messages import get_messages
 from django.db import OperationalError, connection, connections, transaction
 from django.test import Client
 from django.urls import path, reverse
@@ -29,21 +27,7 @@ from tests.support.outside import held, lapse, takes_keys, takes_no_keys
 from tests.support.waiting import until_waiting
 from tests.support.workshops import run_once
 
-SLUGS = ("sweep", "release", "resolve")
-PERMISSIONS = ("view", "change", "release", "resolve")
-
-
-def page_of(key, page="change"):
-    return reverse(f"admin:django_idempotency_idempotencykey_{page}", args=[key.pk])
-
-
-def staff(*permissions, username="staff"):
-    user = User.objects.create_user(username, is_staff=True)
-    for permission in permissions:
-        user.user_permissions.add(Permission.objects.get(codename=f"{permission}_idempotencykey"))
-    client = Client()
-    client.force_login(user)
-    return client
+from .action_helpers import PERMISSIONS, SLUGS, decide, decision, now, page_of, staff, told
 
 
 @pytest.fixture
@@ -56,26 +40,6 @@ def idle(**changes):
     """A claim under which nothing has begun, stale for an hour."""
     claim = Keys("default").own(new_claim(**changes))
     return lapse(IdempotencyKey.objects.get(pk=claim.id))
-
-
-def decision(key, slug, **fields):
-    """What the browser sends, of the page as it is now."""
-    shown = {"owner_token": key.owner_token, "lease_expires_at": str(key.lease_expires_at)}
-    answer = {"status": 402, "body": '{"declined": true}'} if slug == "resolve" else {}
-    return shown | {"reason": "Looked it up: order 7."} | answer | fields
-
-
-def decide(client, key, slug, **fields):
-    return client.post(page_of(key, slug), decision(key, slug, **fields))
-
-
-def told(response):
-    return " ".join(str(message) for message in get_messages(response.wsgi_request))
-
-
-def now(key):
-    """The row as it is in the database; None where there is none."""
-    return IdempotencyKey.objects.filter(pk=key.pk).first()
 
 
 def history():

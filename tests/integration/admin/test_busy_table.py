@@ -17,9 +17,7 @@ from django_idempotency.support import display, finding, repeats
 from tests.support.busy_day import DAY, BusyDay
 from tests.support.records import rows_read
 
-from .test_search import LIST, alice, answered, find, page_of, support, text  # noqa: F401 - fixtures
-
-# ruff: noqa: F811 - fixtures
+from .search_helpers import LIST, answered, find, page_of, text
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -24,7 +24,7 @@ from django_idempotency.monitoring import history
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.rules import Attachment, Partition, plan_actions
 from django_idempotency.storage.base import NEVER
-from tests.integration.management.test_show_release_forget import command
+from tests.integration.management.helpers import command
 from tests.support.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
 
 APP = "/admin/django_idempotency/"

@@ -9,20 +9,11 @@ from django.contrib.staticfiles import finders
 
 from tests.support.records import held
 
+from .action_helpers import held_payment, read_page
+
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
 STEP = 'href="/static/django_idempotency/runbook.html#correct-your-own-rows"'
-
-
-def held_payment():
-    steps = [{"name": "begin", "kind": "phase", "done": True}, {"name": "charge", "kind": "call", "key": "derived"}]
-    return held(mode="phased", operation="shop.pay", parameters={}, steps=steps)
-
-
-def read_page(client, key, decision):
-    response = client.get(f"/admin/django_idempotency/idempotencykey/{key.pk}/{decision}/")
-    assert response.status_code == 200
-    return response.content.decode()
 
 
 @pytest.mark.parametrize("decision", ["release", "resolve"])

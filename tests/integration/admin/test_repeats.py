@@ -17,9 +17,7 @@ from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
 from tests.support.records import held
 
-from .test_search import LIST, VIEW, alice, answered, find, page_of, support, text  # noqa: F401 - fixtures
-
-# ruff: noqa: F811 - fixtures
+from .search_helpers import LIST, VIEW, answered, find, page_of, text
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

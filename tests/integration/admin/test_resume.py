@@ -17,7 +17,7 @@ from django_idempotency.storage.ages import SLOT_SCOPE
 from tests.support.records import claim
 from tests.support.reviews import ids_in_review, in_review
 
-from .test_actions import staff
+from .action_helpers import staff
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 RESUME = f"{LIST}resume/"

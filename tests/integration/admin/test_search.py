@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from datetime import timedelta
-from html import unescape
 from uuid import uuid4
 
 import pytest
@@ -24,49 +23,9 @@ from django_idempotency.storage.base import NEVER
 from example_project.payments.models import Account, CardPayment
 from tests.support.records import claim, count, held, rows_read, seal_many, stale
 
-LIST = "/admin/django_idempotency/idempotencykey/"
-VIEW = "example_project.payments.views.CardPaymentViewSet:create:POST"
-KEY = "2fdacd49-7b2b-4c6f-9a56-000000000001"
+from .search_helpers import KEY, LIST, VIEW, answered, find, page_of, text
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
-
-
-@pytest.fixture
-def support(client):
-    """Somebody who may view keys, users and payments."""
-    user = User.objects.create_user("support", is_staff=True)
-    names = ("view_idempotencykey", "view_user", "view_cardpayment")
-    user.user_permissions.set(Permission.objects.filter(codename__in=names))
-    client.force_login(user)
-    return client
-
-
-@pytest.fixture
-def alice():
-    return User.objects.create_user("alice", "Alice@example.com")
-
-
-def answered(user, *, key=KEY, endpoint=VIEW, status=201, **changes):
-    now, scope = timezone.now(), f"auth.user:{user.pk} {endpoint}"
-    values = {
-        "id": record_id(scope, key), "scope": scope, "key": key, "state": "sealed", "lease_expires_at": None,
-        "sealed_at": now, "expires_at": now + timedelta(hours=20), "response_status": status, "response_headers": [],
-        "response_body": b"{}",
-    }  # fmt: skip
-    return claim(**(values | changes))
-
-
-def find(client, key, customer=""):
-    return client.get(f"{LIST}find/", {"customer": customer, "key": key})
-
-
-def text(response):
-    assert response.status_code == 200
-    return re.sub(r"\s+", " ", unescape(re.sub(r"<[^>]+>", " ", response.content.decode())))
-
-
-def page_of(key):
-    return f"{LIST}{key.pk}/change/"
 
 
 class TestSearch:

@@ -10,7 +10,7 @@ from django.core.management import call_command
 
 from django_idempotency.admin import IdempotentModelAdmin
 
-from .test_own_rows import held_payment, read_page
+from .action_helpers import held_payment, read_page
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -1,20 +1,16 @@
-"""Views, decorators and fixtures that the tests of the system checks share."""
+"""Views and decorators that the tests of the system checks share."""
 
 from __future__ import annotations
 
-import copy
 from functools import wraps
 
-import pytest
 from django.core.checks import Error, Warning as CheckWarning
-from django.db import connections
 from django.http import HttpResponse
-from django.urls import path
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from django_idempotency import IdempotencyMode
-from django_idempotency.checks.registered import check_views, find_view_faults
+from django_idempotency.checks.registered import find_view_faults
 from django_idempotency.drf import IdempotencyMixin, idempotent
 
 LEASED = IdempotencyMode.LEASED
@@ -70,35 +66,6 @@ class Site:
 
 def by_header(request):
     return request.headers.get("X-Caller")
-
-
-@pytest.fixture
-def of_views(settings):
-    """The messages on a site that has these views."""
-
-    def check(*views):
-        settings.ROOT_URLCONF = Site(path(f"{number}/", view) for number, view in enumerate(views))
-        return check_views()
-
-    return check
-
-
-@pytest.fixture
-def add_database(settings, monkeypatch):
-    """Another entry of DATABASES: the default one, with differences."""
-
-    def add(alias="other", **differences):
-        entry = copy.deepcopy(settings.DATABASES["default"]) | differences
-        monkeypatch.setitem(settings.DATABASES, alias, entry)
-        connections.configure_settings(settings.DATABASES)
-        settings.IDEMPOTENCY = {**settings.IDEMPOTENCY}  # the one reader of it looks again
-        added.append(alias)
-
-    added = []
-    yield add
-    for alias in added:
-        connections[alias].close()
-        del connections[alias]
 
 
 class RouteTo:

@@ -38,12 +38,9 @@ from .helpers import (
     by_header,
     faulty_views,
     ids,
-    of_views,
     plain_view,
     polite,
 )
-
-__all__ = ["of_views"]
 
 pytestmark = pytest.mark.wide
 

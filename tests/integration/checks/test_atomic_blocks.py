@@ -16,9 +16,7 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Account
 
-from .helpers import ProtectedView, UnprotectedView, add_database, bare, by_header, ids, of_views, plain_view
-
-__all__ = ["add_database", "of_views"]
+from .helpers import ProtectedView, UnprotectedView, bare, by_header, ids, plain_view
 
 pytestmark = pytest.mark.wide
 

@@ -12,10 +12,8 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.checks.registered import check_views
 from django_idempotency.urls import protect
 
-from .helpers import ProtectedView, Site, UnprotectedView, bare, ids, of_views, plain_view
-from .test_endpoints import command
-
-__all__ = ["of_views"]
+from .endpoint_helpers import command
+from .helpers import ProtectedView, Site, UnprotectedView, bare, ids, plain_view
 
 pytestmark = pytest.mark.wide
 

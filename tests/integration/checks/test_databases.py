@@ -23,9 +23,7 @@ from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
 from tests.support.inside_command import run_inside
 
-from .helpers import LEASED, RouteTo, add_database, by_header, ids, of_views, plain_view, text
-
-__all__ = ["add_database", "of_views"]
+from .helpers import LEASED, RouteTo, by_header, ids, plain_view, text
 
 pytestmark = pytest.mark.wide
 

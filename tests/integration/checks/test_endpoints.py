@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from datetime import timedelta
-from io import StringIO
 
 import pytest
 from django.contrib import admin
@@ -22,11 +21,12 @@ from rest_framework.viewsets import ModelViewSet
 
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.checks.registered import check_views
-from django_idempotency.discovery.endpoints import find_endpoints
 from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Account
+
+from .endpoint_helpers import command, listed
 
 pytestmark = pytest.mark.wide
 
@@ -89,20 +89,6 @@ def serve(settings, *patterns, **views):
     for name, viewset in views.items():
         router.register(name, viewset, basename=name)
     settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": [*patterns, path("api/", include(router.urls))]})
-
-
-def listed(*, protected):
-    return [f"{each.method} {each.url}" for each in find_endpoints() if each.is_protected is protected]
-
-
-def command(*arguments):
-    """What it prints, and its exit status."""
-    out = StringIO()
-    try:
-        call_command("idempotency", "endpoints", *arguments, stdout=out)
-    except CommandError as error:
-        return out.getvalue(), error.returncode
-    return out.getvalue(), 0
 
 
 def test_a_view_that_only_calls_a_function_under_once(settings):

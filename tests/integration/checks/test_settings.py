@@ -20,9 +20,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.routers import KeyRouter
 from tests.support.recipes import run_recipe
 
-from .helpers import LEASED, RouteTo, add_database, by_header, ids, of_views, plain_view, text
-
-__all__ = ["add_database", "of_views"]
+from .helpers import LEASED, RouteTo, by_header, ids, plain_view, text
 
 pytestmark = pytest.mark.wide
 

@@ -11,9 +11,7 @@ from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import by_user_or_session
 
-from .helpers import ProtectedView, of_views, plain_view
-
-__all__ = ["of_views"]
+from .helpers import ProtectedView, plain_view
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -28,21 +28,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.scopes import by_user, by_user_or_session
 from example_project.payments.models import Account
 
-from .helpers import (
-    ProtectedView,
-    Site,
-    add_database,
-    bare,
-    by_header,
-    faulty_views,
-    ids,
-    marked,
-    of_views,
-    plain_view,
-    polite,
-)
-
-__all__ = ["add_database", "of_views"]
+from .helpers import ProtectedView, Site, bare, by_header, faulty_views, ids, marked, plain_view, polite
 
 pytestmark = pytest.mark.wide
 

@@ -17,11 +17,8 @@ from django_idempotency.checks.ids import short_id
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Op, operation
 from tests.support.inside_command import run_inside
-from tests.support.values import own_types
 
-__all__ = ["own_types"]
-
-pytestmark = pytest.mark.wide
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_types")]
 
 
 class Verdict(Enum):

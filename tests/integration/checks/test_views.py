@@ -41,19 +41,15 @@ from .helpers import (
     RouteTo,
     Site,
     UnprotectedView,
-    add_database,
     bare,
     by_header,
     faulty_views,
     ids,
     marked,
-    of_views,
     plain_view,
     polite,
     text,
 )
-
-__all__ = ["add_database", "of_views"]
 
 pytestmark = pytest.mark.wide
 

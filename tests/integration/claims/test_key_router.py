@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.contrib.auth.models import Group, User
-from django.db import connections, models, router, transaction
+from django.db import models, router, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import RequestFactory
 from django.test.utils import isolate_apps
@@ -20,32 +20,13 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.routers import KeyRouter
-from tests.support.laboratory import LaboratoryFile
 from tests.support.modes import TRANSACTIONAL
 from tests.support.recipes import run_recipe
 from tests.support.workshops import run_once
 
+from .helpers import groups
+
 GUIDE = "several-servers.md"
-
-
-@pytest.fixture
-def eu(any_alias, db, settings, sqlite_file):
-    """Another database, with the table of keys and one of effects."""
-    settings.DATABASE_ROUTERS = [KeyRouter("auth.Group")]
-    made = LaboratoryFile(sqlite_file)
-    alias = made.session()
-    settings.IDEMPOTENCY = {"DATABASES": ("default", alias), "USING": lambda scope: scope.partition(":")[0]}
-    with connections[alias].schema_editor() as editor:
-        editor.create_model(Group)
-    yield alias
-    with connections[alias].schema_editor() as editor:
-        editor.delete_model(Group)
-    IdempotencyKey.objects.using(alias).all().delete()
-    made.close()
-
-
-def groups(alias):
-    return list(Group.objects.using(alias).values_list("name", flat=True))
 
 
 def post(view, alias, **fields):

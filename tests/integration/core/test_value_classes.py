@@ -18,11 +18,9 @@ from django_idempotency.core.values import places
 from django_idempotency.core.values.codec import Encoded, as_stored, decode, encode
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import NotStorable
-from tests.support.values import answer_twice, echo, own_types
+from tests.support.values import answer_twice
 
-__all__ = ["echo", "own_types"]
-
-pytestmark = pytest.mark.wide
+pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_types")]
 
 
 class Verdict(Enum):

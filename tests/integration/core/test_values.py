@@ -19,9 +19,8 @@ from django_idempotency.core.values.documents import as_document
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import Happened, NotStorable
 from tests.support.recipes import run_recipe
-from tests.support.values import own_types
 
-__all__ = ["own_types"]
+pytestmark = pytest.mark.usefixtures("own_types")
 
 
 @dataclass

@@ -18,7 +18,7 @@ from django.test.utils import isolate_apps
 from tests.support.recipes import find_recipe, run_recipe
 from tests.support.waiting import until_waiting
 
-from .test_webhooks import SECRET, sign_for_stripe
+from .webhook_helpers import SECRET, sign_for_stripe
 
 pytestmark = pytest.mark.full
 

@@ -17,11 +17,11 @@ from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
-from tests.integration.management.test_show_release_forget import command
+from tests.integration.management.helpers import command
 from tests.support.records import claim, stale
 from tests.support.walkthrough import REPOSITORY
 
-from .test_runbook import find_commands
+from .runbook_helpers import find_commands
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db, pytest.mark.usefixtures("no_operations")]
 

@@ -4,12 +4,13 @@ import pytest
 from django.urls import reverse
 
 from django_idempotency.models import IdempotencyKey
-from tests.integration.docs.test_runbook import shop, sweep_later  # noqa: F401 - a fixture
+
+from .runbook_helpers import sweep_later
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
 
 
-def test_the_owner_of_an_order_finds_its_payment_and_the_attempt_does_so_only_while_unfinished(shop, admin_client):  # noqa: F811
+def test_the_owner_of_an_order_finds_its_payment_and_the_attempt_does_so_only_while_unfinished(shop, admin_client):
     def finds(**query):
         page = admin_client.get(reverse("admin:django_idempotency_idempotencykey_find"), query)
         return str(IdempotencyKey.objects.get().pk) in page.get("Location", page.content.decode())

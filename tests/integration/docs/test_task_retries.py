@@ -30,11 +30,8 @@ from django_idempotency.outbox import staging
 from django_idempotency.outbox.sending import Patience
 from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
-from tests.integration.tasks.test_idempotent_task import worker
 from tests.support.card_payments import CardPayer
 from tests.support.recipes import find_recipe, run_recipe
-
-__all__ = ["worker"]
 
 pytestmark = [pytest.mark.full, pytest.mark.django_db(transaction=True)]
 

@@ -20,15 +20,9 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from tests.support.recipes import find_recipe, run_recipe
 
+from .webhook_helpers import SECRET, sign_for_stripe
+
 pytestmark = pytest.mark.django_db
-
-SECRET = "of the provider"
-
-
-def sign_for_stripe(body, sent_at=None):
-    sent_at = int(time.time()) if sent_at is None else sent_at
-    digest = hmac.new(SECRET.encode(), f"{sent_at}.".encode() + body, "sha256").hexdigest()
-    return {"Stripe-Signature": f"t={sent_at},v1={'0' * 64},v1={digest},v0=other"}
 
 
 def sign_for_github(body):

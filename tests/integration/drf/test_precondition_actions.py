@@ -20,25 +20,8 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
-from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.advisory_locks import run_together
-from tests.support.versioned import action_that, make_model, save, serializer_of, serve_model
-
-from .test_precondition_models import replicated
-
-__all__ = ["committed", "make_model", "own_flush", "replicated", "serve_model"]
-
-
-@pytest.fixture
-def model(make_model):
-    model = make_model()
-    model.objects.create(pk=1)
-    return model
-
-
-def stored(model):
-    return model.objects.using("default").values_list("name", "note", "version").get()
-
+from tests.support.versioned import action_that, save, serializer_of, stored
 
 CHANGES = {
     "save": save,

@@ -1,38 +1,14 @@
 """``PreconditionMixin`` with replicas, inheritance, and models that raise their version themselves."""
 
-from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
-from django.db import connections, models
-from django.db.utils import ConnectionHandler
+from django.db import models
 from rest_framework.response import Response
 
-from tests.acceptance.scenarios.conftest import committed, own_flush
-from tests.support.versioned import assert_each_tag_passes_once, make_model, serializer_of, serve_model
-
-__all__ = ["committed", "make_model", "own_flush", "serve_model"]
+from tests.support.versioned import assert_each_tag_passes_once, serializer_of
 
 pytestmark = pytest.mark.wide
-
-
-@pytest.fixture
-def replicated(make_model, settings):
-    """A model that is read from a replica, which has the order 1 and never catches up."""
-    model = make_model()
-    entries = {"default": {}, "replica": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
-    replica = connections["replica"] = ConnectionHandler(entries)["replica"]
-    with replica.schema_editor() as editor:
-        editor.create_model(model)
-    for alias in entries:
-        model.objects.using(alias).create(pk=1)
-    router = SimpleNamespace(
-        db_for_read=lambda asked, **_: "replica" if asked is model else None, db_for_write=lambda *_, **__: "default"
-    )
-    settings.DATABASE_ROUTERS = [router]
-    yield model
-    replica.connection.close()
-    del connections["replica"]
 
 
 @pytest.mark.parametrize("lookup", ["queryset", "get_object"])

@@ -5,7 +5,6 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from unittest.mock import Mock
-from uuid import uuid4
 
 import pytest
 from django.db import connection
@@ -19,27 +18,14 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery.decisions import resolve_by_person
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
-from tests.acceptance.scenarios.conftest import committed, own_flush
-from tests.integration.recovery.test_properties import run_and_kill
 from tests.support.advisory_locks import run_together
-from tests.support.order_programs import Action, Payment, Shop
-from tests.support.versioned import action_that, concurrency_fields, make_model, serve_model
-
-from .test_precondition_actions import model
-
-__all__ = ["committed", "make_model", "model", "own_flush", "serve_model"]
+from tests.support.forks import run_and_kill
+from tests.support.order_programs import Action, Payment
+from tests.support.versioned import action_that
 
 PAYS = Payment(None, "pays", "related row")
 TIMES_OUT = replace(PAYS, bank="times out")
 PATCH = Action()
-
-
-@pytest.fixture
-def shop(request, make_model, no_operations):
-    fields = {"version": concurrency_fields.AutoIncVersionField()} if hasattr(request, "param") else {}
-    shop = Shop(make_model(f"Order{uuid4().hex[:8]}", **fields), make_model("Related"))
-    shop.begin_again()
-    return shop
 
 
 def send(shop, name, plan, tag=None):

@@ -14,12 +14,9 @@ from django.db import connection
 from hypothesis import HealthCheck, Phase, given, settings, strategies as st
 
 from django_idempotency.storage.ages import unfinished_keys
-from tests.acceptance.scenarios.conftest import committed, own_flush
 from tests.support.interleaving import Threads
 from tests.support.order_programs import Shop, edits, patches, payments
-from tests.support.versioned import concurrency_fields, make_model
-
-__all__ = ["committed", "make_model", "own_flush"]
+from tests.support.versioned import concurrency_fields
 
 pytestmark = pytest.mark.wide
 

@@ -22,16 +22,10 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
-from tests.acceptance.scenarios.conftest import committed, own_flush
-from tests.integration.recovery.test_properties import run_and_kill
 from tests.support.advisory_locks import run_together
+from tests.support.forks import run_and_kill
 from tests.support.order_programs import Action, Payment
-from tests.support.versioned import action_that, concurrency_fields, make_model, serializer_of, serve_model
-
-from .test_precondition_actions import model, stored
-from .test_precondition_payments import shop
-
-__all__ = ["committed", "make_model", "model", "own_flush", "serve_model", "shop"]
+from tests.support.versioned import action_that, concurrency_fields, serializer_of, stored
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("no_operations")]
 

@@ -39,7 +39,6 @@ from example_project.payments.services import NotPossible
 from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
 from tests.support.commits import delete_everything
 from tests.support.records import count
-from tests.support.view_warnings import no_view_warnings
 from tests.support.workshops import run_once
 
 PATIENCE = timedelta(seconds=0.3)
@@ -47,7 +46,6 @@ PATIENCE = timedelta(seconds=0.3)
 
 
 # COMMIT commits, but for the class that says otherwise.
-__all__ = ["no_view_warnings"]
 
 pytestmark = [
     pytest.mark.wide,

@@ -14,9 +14,6 @@ from example_project.payments import ledger, orders, processor
 from example_project.payments.factories import OrderFactory, UserFactory
 from example_project.payments.models import Account, Order
 from tests.support.card_payments import let_time_pass
-from tests.support.view_warnings import no_view_warnings
-
-__all__ = ["no_view_warnings"]
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db, pytest.mark.usefixtures("control", "no_view_warnings")]
 

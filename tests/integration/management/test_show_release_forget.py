@@ -7,12 +7,9 @@ import logging
 import os
 import re
 from dataclasses import replace
-from io import StringIO
 from uuid import uuid4
 
 import pytest
-from django.core.management import call_command
-from django.core.management.base import CommandError
 from django.db import connections
 
 from django_idempotency.core.errors import OutcomeUnknown
@@ -23,19 +20,11 @@ from django_idempotency.retention import chunks, forgetting
 from tests.support.backends import on_both_stores, on_sqlite
 from tests.support.keys import CREATED, new_claim, rival_of
 
+from .helpers import command
+
 pytestmark = pytest.mark.wide
 
 SECRET = "4111-1111"
-
-
-def command(*arguments):
-    """What it prints, and what it fails with."""
-    out = StringIO()
-    try:
-        call_command("idempotency", *arguments, stdout=out, stderr=StringIO())
-    except CommandError as failure:
-        return out.getvalue(), failure
-    return out.getvalue(), None
 
 
 def as_json(*arguments):

@@ -14,7 +14,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.monitoring.gauges import Gauges, count_claims, gauges
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.base import NEVER
-from tests.integration.management.test_show_release_forget import command
+from tests.integration.management.helpers import command
 from tests.support.backends import on_both_stores, on_sqlite
 from tests.support.keys import new_claim
 

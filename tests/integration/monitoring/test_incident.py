@@ -23,7 +23,7 @@ from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
 from django_idempotency.support import finding
-from tests.integration.management.test_show_release_forget import command
+from tests.integration.management.helpers import command
 from tests.support import outside, records
 from tests.support.incidents import leave_waiting, record_backlog
 

@@ -11,10 +11,7 @@ import pytest
 from django.db import connection
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.fixtures import committed_on_server, quick_flush
 from tests.support.servers import url_of_tests
-
-__all__ = ["committed_on_server", "quick_flush"]
 
 PREPARE = """
 import django

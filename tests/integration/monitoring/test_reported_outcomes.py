@@ -9,11 +9,8 @@ from django_idempotency.core.errors import InProgress, KeyReused, LeaseLost, Out
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode
 from django_idempotency.operations import Unknown
 from django_idempotency.recovery import decisions
-from tests.support.listening import heard
 
 pytestmark = pytest.mark.wide
-
-__all__ = ["heard"]
 
 
 @pytest.fixture

@@ -19,9 +19,9 @@ from django_idempotency.operations import MisusedOperation
 from django_idempotency.recovery import decisions
 from tests.support.workshops import run_once, taken_over
 
-from .helpers import _raised, nobody_owns_a_key_in_the_end, pay
+from .helpers import _raised
 
-__all__ = ["nobody_owns_a_key_in_the_end", "pay"]
+pytestmark = pytest.mark.usefixtures("nobody_owns_a_key_in_the_end")
 
 
 @pytest.mark.full

@@ -16,9 +16,9 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions
 from django_idempotency.recovery.sweeping import SweepOutcome
 
-from .helpers import held_because, needs_review, nobody_owns_a_key_in_the_end
+from .helpers import held_because, needs_review
 
-__all__ = ["nobody_owns_a_key_in_the_end"]
+pytestmark = pytest.mark.usefixtures("nobody_owns_a_key_in_the_end")
 
 
 # --- names ---

@@ -19,9 +19,7 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.routers import KeyRouter
 from django_idempotency.testing.operations import let_time_pass
-from tests.integration.claims.test_key_router import eu, groups
-
-__all__ = ["eu"]
+from tests.integration.claims.helpers import groups
 
 pytestmark = pytest.mark.wide
 

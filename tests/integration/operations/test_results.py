@@ -15,9 +15,9 @@ from django_idempotency.operations import MisusedOperation, NotStorable
 from django_idempotency.recovery.decisions import sweep_by_person
 from django_idempotency.support.display import describe_steps
 
-from .helpers import held_because, nobody_owns_a_key_in_the_end, pay
+from .helpers import held_because
 
-__all__ = ["nobody_owns_a_key_in_the_end", "pay"]
+pytestmark = pytest.mark.usefixtures("nobody_owns_a_key_in_the_end")
 
 
 # --- what cannot be stored ---

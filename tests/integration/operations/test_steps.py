@@ -17,9 +17,9 @@ from django_idempotency.operations import CallInTransaction, Declined, MayNotSen
 from tests.support.backends import on_both_stores
 from tests.support.workshops import run_once
 
-from .helpers import _raised, held_because, needs_review, nobody_owns_a_key_in_the_end, pay
+from .helpers import _raised, held_because, needs_review
 
-__all__ = ["nobody_owns_a_key_in_the_end", "pay"]
+pytestmark = pytest.mark.usefixtures("nobody_owns_a_key_in_the_end")
 
 
 # --- once ---

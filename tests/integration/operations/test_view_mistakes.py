@@ -23,6 +23,7 @@ from rest_framework.viewsets import GenericViewSet
 
 from django_idempotency import Decision, IdempotencyMode, OutcomeRules
 from django_idempotency.awaiting import acall
+from django_idempotency.checks.registered import check_views
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin, idempotent
 from django_idempotency.functions import once
 from django_idempotency.http import idempotent_view
@@ -33,12 +34,8 @@ from django_idempotency.testing import RetrySafety, recover_operations
 from django_idempotency.transactions.writes import find_written_table
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.integration.checks.helpers import check_views
-from tests.integration.claims.test_key_router import eu
 from tests.support.view_warnings import LATE_WRITE, LOST_REDIRECT, find_view_warnings
 from tests.support.walkthrough import REPOSITORY, blocks_of, section
-
-__all__ = ["eu"]
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("any_alias", "committed_on_server", "no_operations")]
 

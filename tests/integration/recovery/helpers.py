@@ -13,12 +13,6 @@ from django_idempotency.operations import Declined
 from django_idempotency.storage.base import NEVER
 
 
-@pytest.fixture
-def asked():
-    """What the resolver was asked about."""
-    return []
-
-
 def payment(workshop, answers, **how):
     """Reserve, authorise, record; the call gives one answer after the other, and the last one for ever."""
 

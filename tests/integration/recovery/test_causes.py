@@ -9,41 +9,21 @@ from unittest.mock import Mock
 import pytest
 from django.core import serializers
 from django.db import OperationalError
-from django.db.models import Count
 
 from django_idempotency.claims.slots import take_slot
 from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.core.errors import OutcomeUnknown
-from django_idempotency.operations import MayNotSendAgain, NotExecuted, System, Unknown
+from django_idempotency.operations import MayNotSendAgain, NotExecuted, Unknown
 from django_idempotency.outbound import send_request
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.ages import unfinished_keys
-from django_idempotency.storage.causes import cause_of_claim, system_of_claim
 from django_idempotency.support.display import CAUSE_LABELS
+
+from .cause_helpers import fail_to_pay, groups
 
 pytestmark = pytest.mark.wide
 
 CALL = "the call 'charge' to 'bank'"
-
-
-def fail_to_pay(workshop, answer="yes", book=dict, resolver=None, name=lambda: "charge"):
-    bank = System("bank", takes_keys=resolver is None, resolver=resolver)
-
-    def pay(op):
-        op.call(name(), workshop.send("charge", answer), system=bank)
-        op.phase("book", book)
-        return op.finish(dict)
-
-    called = workshop.declare(pay, systems=[bank])
-    with pytest.raises((OutcomeUnknown, SystemExit)):
-        workshop.run(called)
-    workshop.lapse()
-    return called
-
-
-def groups(workshop):
-    keys = unfinished_keys(workshop.alias).values(system=system_of_claim(), cause=cause_of_claim())
-    return [(group["system"], group["cause"]) for group in keys.annotate(n=Count("*"))]
 
 
 @pytest.mark.parametrize(

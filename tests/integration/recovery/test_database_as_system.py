@@ -8,7 +8,7 @@ from django.db import connections, transaction
 
 from tests.support.releases import ROOT
 
-from .test_causes import fail_to_pay, groups
+from .cause_helpers import fail_to_pay, groups
 
 pytestmark = pytest.mark.wide
 

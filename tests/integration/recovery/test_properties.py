@@ -1,33 +1,17 @@
 """Any mix of retries, sweeps, outside answers, kills and failures charges at most once, and comes to an end."""
 
-import os
 import random
-import warnings
 from math import inf
 
 import pytest
-from django.db import connections
 
 from django_idempotency import failpoints
 from django_idempotency.recovery import answer_call
 from tests.support.checkouts import Checkout
+from tests.support.forks import run_and_kill
 
 BEHAVIOURS = ["accept", "decline", *["429", "lose request", "lose answer", "save 500"] * 3]
 POINTS = [*failpoints.OF_AN_OPERATION, *failpoints.OF_A_SWEEPER, "before_seal", "after_seal"]
-
-
-def run_and_kill(action, point, alias):
-    connections[alias].close()
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside the thread that renews leases
-        child = os.fork()
-    if not child:
-        try:
-            failpoints.arm(f"{point}:kill")
-            action()
-        finally:
-            os._exit(0)
-    os.waitpid(child, 0)
 
 
 SEEDS = [

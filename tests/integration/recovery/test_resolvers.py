@@ -14,9 +14,7 @@ from django_idempotency.core.states import State
 from django_idempotency.operations import DidNotHappen, Happened, Unknown
 from django_idempotency.recovery.sweeping import SweepOutcome
 
-from .helpers import asked, look_up, needs_review, pause, payment, stale
-
-__all__ = ["asked"]
+from .helpers import look_up, needs_review, pause, payment, stale
 
 
 def test_what_the_other_side_knows_is_recorded_and_gone_on_with(workshop, asked):

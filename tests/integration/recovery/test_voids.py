@@ -12,9 +12,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import Declined, DidNotHappen
 from django_idempotency.recovery.sweeping import SweepOutcome
 
-from .helpers import RETENTION, asked, look_up, needs_review, sent_ago, stale
-
-__all__ = ["asked"]
+from .helpers import RETENTION, look_up, needs_review, sent_ago, stale
 
 
 def reversed_by(workshop, *, fails=(), answers=("voided",)):

@@ -13,18 +13,28 @@ from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.errors import sqlstate
 from tests.support import claim_paths
+from tests.support.crowds import Crowd
 from tests.support.keys import BEGUN, CREATED, Keys, new_claim, rival_of
 from tests.support.laboratory import doctor
 from tests.support.waiting import eventually
 
-from .postgres_helpers import LOCK_NOT_AVAILABLE, PATIENT, crowd, owner, rival
-
-__all__ = ["crowd", "owner", "rival"]
+from .postgres_helpers import LOCK_NOT_AVAILABLE, PATIENT
 
 pytestmark = pytest.mark.wide
 
 
 # --- a rival's claim that is not committed ---
+
+
+@pytest.fixture
+def crowd():
+    with Crowd(8) as crowd:
+        yield crowd
+
+
+@pytest.fixture
+def rival(shared_lab):
+    return Keys(shared_lab.session())
 
 
 def test_a_duplicate_waits_for_the_owner_and_finds_its_answer(shared_lab, crowd, owner, rival):

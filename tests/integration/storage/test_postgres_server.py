@@ -11,11 +11,10 @@ from django.db import DataError, Error, OperationalError, connections
 from django_idempotency.core.states import Sealing, Verdict
 from django_idempotency.transactions.connecting import own_connection
 from tests.support import claim_paths
+from tests.support.crowds import Crowd
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 
-from .postgres_helpers import PATIENT, THREE_DAYS, attach, crowd, missing, owner, rival
-
-__all__ = ["crowd", "missing", "owner", "rival"]
+from .postgres_helpers import PATIENT, THREE_DAYS, attach
 
 pytestmark = pytest.mark.wide
 
@@ -30,6 +29,17 @@ WATCHED = (
     "enable_seqscan",
     "statement_timeout",
 )
+
+
+@pytest.fixture
+def crowd():
+    with Crowd(8) as crowd:
+        yield crowd
+
+
+@pytest.fixture
+def rival(shared_lab):
+    return Keys(shared_lab.session())
 
 
 def settings_of(lab, alias):

@@ -14,9 +14,7 @@ from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.transactions.errors import sqlstate
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
 
-from .postgres_helpers import LOCK_NOT_AVAILABLE, THREE_DAYS, attach, missing, owner, rival
-
-__all__ = ["missing", "owner", "rival"]
+from .postgres_helpers import LOCK_NOT_AVAILABLE, THREE_DAYS, attach
 
 pytestmark = pytest.mark.wide
 
@@ -28,6 +26,11 @@ STRICTER = {
     "the server's default": {"server": {"default_transaction_isolation": "repeatable read"}},
     "Django's option": {"options": {"isolation_level": psycopg.IsolationLevel.SERIALIZABLE}},
 }
+
+
+@pytest.fixture
+def rival(shared_lab):
+    return Keys(shared_lab.session())
 
 
 def test_a_claim_in_another_isolation_is_refused_by_the_claim_itself(shared_lab):

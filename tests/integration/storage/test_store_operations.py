@@ -19,8 +19,8 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import backlog
 from tests.support.backends import on_both_stores, on_postgres, on_sqlite
 from tests.support.crowds import Crowd
+from tests.support.json_values import json_values
 from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.unit.test_documents import json_values
 
 pytestmark = pytest.mark.wide
 

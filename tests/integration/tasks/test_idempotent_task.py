@@ -16,7 +16,7 @@ from uuid import uuid4
 
 import psycopg
 import pytest
-from celery import Celery, Signature
+from celery import Signature
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import MaxRetriesExceededError, Reject, Retry
 from django import db
@@ -32,44 +32,6 @@ from django_idempotency.tasks import IdempotentTask
 from tests.support.silence import outlast_the_limit
 
 pytestmark = pytest.mark.wide
-
-
-class Worker:
-    """A broker in memory, and a worker that takes one message at a time."""
-
-    def __init__(self, app):
-        self.app = app
-
-    def declare(self, function, name, base=IdempotentTask, **options):
-        protected = once(key="{order}", name=f"tests.tasks.{name}")(function)
-        protected.__name__ = name  # Celery makes no task of a lambda
-        return self.app.task(base=base, name=f"tests.{name}", shared=False, **options)(protected)
-
-    def next(self):
-        with (
-            self.app.connection_for_read() as connection,
-            connection.SimpleQueue(self.app.conf.task_default_queue) as q,
-        ):
-            message = q.get(block=False)
-            message.ack()
-            return message
-
-    def work(self):
-        message = self.next()
-        args, kwargs, _ = message.payload
-        task = self.app.tasks[message.headers["task"]]
-        task.push_request(message.headers, args=args, kwargs=kwargs, called_directly=False)
-        try:
-            return task(*args, **kwargs)
-        finally:
-            task.pop_request()
-
-
-@pytest.fixture
-def worker():
-    with Celery("tests", broker="memory://", set_as_current=False) as app:
-        app.conf.task_default_queue = str(uuid4())  # all apps of a process share the memory
-        yield Worker(app)
 
 
 @pytest.fixture

@@ -7,10 +7,6 @@ from celery import Task
 from celery.exceptions import Retry
 from django.contrib.auth.models import Group
 
-from .test_idempotent_task import worker
-
-__all__ = ["worker"]
-
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
 

@@ -14,10 +14,6 @@ from django_idempotency.functions import once
 from django_idempotency.operations import operation
 from django_idempotency.tasks import IdempotentTask
 
-from .test_idempotent_task import worker
-
-__all__ = ["worker"]
-
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 
 

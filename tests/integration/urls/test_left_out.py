@@ -10,13 +10,9 @@ from django.test import Client
 from django.urls import URLResolver, include, path, resolve
 from django.urls.resolvers import RoutePattern
 
-from django_idempotency.notices import forget_warnings
-from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.urls import protect
 
-from .test_protect import LEFT, OWN, Api, AsyncPage, assert_replayed, order, send, serve
-
-__all__ = ["send", "serve"]
+from .views import LEFT, OWN, Api, AsyncPage, assert_replayed, order
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
@@ -26,20 +22,6 @@ VIEWS = LEFT | {"asynchronous": (transaction.non_atomic_requests(AsyncPage.as_vi
 
 class OwnResolver(URLResolver):
     pass
-
-
-@pytest.fixture
-def left_out():
-    """The endpoint of each request that was counted as left out."""
-    endpoints = []
-
-    def hear(endpoint, **_):
-        endpoints.append(endpoint)
-
-    forget_warnings()
-    counted.connect(hear, sender=RequestOutcome.LEFT_OUT)
-    yield endpoints
-    counted.disconnect(hear, sender=RequestOutcome.LEFT_OUT)
 
 
 @pytest.mark.parametrize("kind", VIEWS)

@@ -11,10 +11,7 @@ from djstripe.models import Event, Session, WebhookEndpoint
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.testing.operations import recover_operations
 from example_project.bookshop.models import Credit, Order, Shipment
-from tests.acceptance.scenarios.conftest import committed, own_flush
-from tests.packages.extras.bookshop_fixtures import SECRET, imported_shop, shop
-
-__all__ = ["committed", "imported_shop", "own_flush", "shop"]
+from tests.packages.extras.bookshop_helpers import SECRET
 
 
 @pytest.fixture(autouse=True)

@@ -1,8 +1,35 @@
-from __future__ import annotations
+"""Shops that several modules use. Each imports its code late, since a run may lack the packages of the others."""
 
-from tests.acceptance.scenarios.conftest import case, committed, in_atomic_requests, own_flush, site
+import time
 
-# Here, because the shops can be imported only once. A module that imported the fixture would get one of its own.
-from .bookshop_fixtures import imported_shop
+import pytest
 
-__all__ = ["case", "committed", "imported_shop", "in_atomic_requests", "own_flush", "site"]
+from django_idempotency.claims import claiming
+
+
+@pytest.fixture
+def project(shop, settings, monkeypatch):
+    from tests.packages.extras.paying.project import Project
+    from tests.support.bank import Bank
+
+    # A second click on a form waits for five seconds, also for a worker that is dead.
+    monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)
+    monkeypatch.setattr(claiming, "sleep", lambda seconds: time.sleep(0.03))
+    with Bank() as processor:
+        project = Project(settings, monkeypatch, processor, shop.stripe)
+        with project.client:
+            yield project
+
+
+@pytest.fixture
+def store(shop):
+    from .storefront_helpers import Store
+
+    return Store(shop)
+
+
+@pytest.fixture
+def paid(store):
+    store.pay("card")
+    store.deliver()
+    return store

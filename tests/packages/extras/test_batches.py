@@ -17,9 +17,6 @@ from example_project.payouts.models import Payee, Payout, Run
 
 from .paying.batches import RUN, payout_run
 from .paying.visit import log_in
-from .test_paid_once import project, shop
-
-__all__ = ["project", "shop"]
 
 pytestmark = pytest.mark.full
 

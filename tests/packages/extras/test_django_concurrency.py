@@ -8,10 +8,14 @@ from concurrency.exceptions import RecordModifiedError
 from django.apps.registry import Apps
 from django.db import connection
 
+from django_idempotency.drf import IdempotencyMixin
 from tests.support.recipes import run_recipe
-from tests.support.versioned import action_that, assert_each_tag_passes_once, make_model, serve_model
+from tests.support.versioned import action_that, assert_each_tag_passes_once, prepare_serving
 
-__all__ = ["make_model", "serve_model"]
+
+@pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])
+def serve_model(request, settings):
+    return prepare_serving(settings, request.param)
 
 
 @pytest.mark.parametrize("kind", ["AutoInc", "Integer", "Conditional", "Trigger"])

@@ -22,11 +22,8 @@ from example_project.marketplace.tasks import check_payments
 from tests.support.card_payments import record
 from tests.support.releases import RELEASES, ROOT
 
-from .bookshop_fixtures import shop
 from .released_marketplace import use_operations_of
 from .stripe_stand_in import error
-
-__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 

@@ -13,9 +13,10 @@ from django_idempotency.core.values.codec import as_stored, decode, encode
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
-from tests.support.values import answer_twice, echo, own_types
+from tests.support.values import answer_twice
 
-__all__ = ["echo", "own_types"]
+pytestmark = pytest.mark.usefixtures("own_types")
+
 
 PRICE = Money("1.50", "EUR")
 

@@ -27,10 +27,10 @@ from django_idempotency.keys import from_body
 from django_idempotency.ninja import idempotent
 from example_project.demo.client import Request
 from example_project.payments.models import Transfer
+from tests.acceptance.scenarios.runs import Run, possible
+from tests.acceptance.scenarios.shared_checks import find_keepers_of_an_exception
 from tests.acceptance.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.acceptance.scenarios.table import TABLE, answers
-from tests.acceptance.scenarios.test_leftovers import find_keepers_of_an_exception
-from tests.acceptance.scenarios.test_table import Run, possible
 from tests.support.calls import call
 from tests.support.crowds import Crowd
 from tests.support.modes import LEASED

@@ -2,14 +2,22 @@
 
 import pytest
 
-from tests.acceptance.scenarios.phased_helpers import outside, own_registry, pay
-from tests.acceptance.scenarios.test_changed_retry import assert_advises_no_new_key_until_the_payment_has_ended
+from tests.acceptance.scenarios.phased_helpers import Outside, payment
+from tests.acceptance.scenarios.shared_checks import assert_advises_no_new_key_until_the_payment_has_ended
 
 from .ninjas import operation
 
-__all__ = ["outside", "own_registry", "pay"]
+pytestmark = [pytest.mark.full, pytest.mark.usefixtures("own_registry", "committed")]
 
-pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
+
+@pytest.fixture
+def outside():
+    return Outside()
+
+
+@pytest.fixture
+def pay(outside):
+    return payment(outside)
 
 
 def test_a_changed_retry_of_a_held_ninja_payment_is_advised_no_new_key(site, pay, outside):

@@ -8,10 +8,7 @@ from ninja.security import django_auth
 
 from django_idempotency.ninja import idempotent
 from django_idempotency.urls import protect
-from tests.integration.urls.test_left_out import left_out
-from tests.integration.urls.test_protect import assert_replayed, order, send, serve
-
-__all__ = ["left_out", "send", "serve"]
+from tests.integration.urls.views import assert_replayed, order
 
 
 def create(request):

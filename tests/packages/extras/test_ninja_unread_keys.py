@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.acceptance.scenarios.test_unread_keys import assert_names_the_header_and_its_advice_works
+from tests.acceptance.scenarios.shared_checks import assert_names_the_header_and_its_advice_works
 
 from .ninjas import async_operation, operation
 

@@ -10,10 +10,7 @@ import sys
 import pytest
 from django.db import connection
 
-from tests.support.fixtures import empty_database
 from tests.support.recipes import find_recipe
-
-__all__ = ["empty_database"]
 
 BUYERS = ["customer", "guest with a cookie", "guest with a header"]
 

@@ -5,40 +5,21 @@ VISITS=200 plays more of them.
 """
 
 import os
-import time
 from contextlib import contextmanager
 
 import pytest
 from django.db import connection
 
-from django_idempotency.claims import claiming
-from tests.support.bank import Bank
 from tests.support.commits import delete_everything
-from tests.support.view_warnings import no_view_warnings
 
-from .bookshop_fixtures import shop
 from .paying import MODULES
 from .paying.processors import FAILING_WITH_STAFF
-from .paying.project import Project
-
-__all__ = ["no_view_warnings", "shop"]
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer")]
 
 SEEDS = range(int(os.environ.get("VISITS", "15")))
 RECIPES = [recipe for module in MODULES for recipe in module.RECIPES]
 FAILING = [case for module in MODULES for case in module.FAILING]
-
-
-@pytest.fixture
-def project(shop, settings, monkeypatch):
-    # A second click on a form waits for five seconds, also for a worker that is dead.
-    monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)
-    monkeypatch.setattr(claiming, "sleep", lambda seconds: time.sleep(0.03))
-    with Bank() as processor:
-        project = Project(settings, monkeypatch, processor, shop.stripe)
-        with project.client:
-            yield project
 
 
 @contextmanager

@@ -9,9 +9,8 @@ from pydantic import BaseModel, ConfigDict, Field, HttpUrl, RootModel, computed_
 from django_idempotency import register_type
 from django_idempotency.core.values.codec import as_stored
 from django_idempotency.operations import NotStorable
-from tests.support.values import echo, own_types
 
-__all__ = ["echo", "own_types"]
+pytestmark = pytest.mark.usefixtures("own_types")
 
 
 class Verdict(Enum):

@@ -20,10 +20,7 @@ from django_idempotency.stripe.events import find_answering_event
 from django_idempotency.testing import recover_operations, run_operation
 from tests.support.recipes import run_recipe
 
-from .stripe_fixtures import shared_stand_in, stand_in
 from .stripe_stand_in import THIN_EVENT, error
-
-__all__ = ["shared_stand_in", "stand_in"]
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed", "no_operations")]
 

@@ -2,12 +2,9 @@
 
 import pytest
 
-from tests.support.packaging import installed_wheel
 from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of, section
 
 from .checkout_stand_in import CheckoutStandIn
-
-__all__ = ["installed_wheel"]
 
 pytestmark = pytest.mark.full
 

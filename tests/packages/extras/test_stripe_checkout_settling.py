@@ -10,10 +10,7 @@ from django.db.models import F
 from django_idempotency.testing.operations import run_operation
 from example_project.bookshop.models import Order, Shipment
 
-from .bookshop_fixtures import shop
 from .stripe_stand_in import error
-
-__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 

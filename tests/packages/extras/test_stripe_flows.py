@@ -21,10 +21,7 @@ from example_project.marketplace.models import Payment, Refund
 from tests.support.servers import served
 
 from .stripe_export import reconcile
-from .stripe_fixtures import shared_stand_in, stand_in
 from .stripe_stand_in import THIN_EVENT, error
-
-__all__ = ["shared_stand_in", "stand_in"]
 
 pytestmark = pytest.mark.full
 

@@ -11,11 +11,8 @@ from django_idempotency import IdempotencyError
 from django_idempotency.testing import recover_operations
 from example_project.storefront.models import CardTry, Invoice
 
-from .bookshop_fixtures import shop
 from .paying.storefront import load
 from .stripe_stand_in import error
-
-__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 

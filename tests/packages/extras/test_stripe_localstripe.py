@@ -19,10 +19,8 @@ from django.test import Client
 from example_project.storefront.models import Invoice, Order, Payment, Refund
 from tests.support.localstripe import serve_localstripe
 
-from .bookshop_fixtures import SECRET, shop
+from .bookshop_helpers import SECRET
 from .paying.storefront import load
-
-__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 

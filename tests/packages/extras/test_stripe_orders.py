@@ -11,10 +11,7 @@ from django_idempotency.testing import recover_operations
 from example_project.marketplace.models import Order
 from tests.support.card_payments import record
 
-from .bookshop_fixtures import shop
 from .stripe_stand_in import error
-
-__all__ = ["shop"]
 
 pytestmark = pytest.mark.full
 

@@ -4,12 +4,9 @@ import re
 
 import pytest
 
-from tests.support.packaging import installed_wheel
 from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of
 
 from .checkout_stand_in import CheckoutStandIn
-
-__all__ = ["installed_wheel"]
 
 pytestmark = pytest.mark.full
 

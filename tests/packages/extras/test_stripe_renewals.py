@@ -23,14 +23,10 @@ from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.storage.ages import claims_in_flight
 from django_idempotency.testing.operations import let_time_pass, recover_operations, run_operation
 from example_project.bookshop.models import Credit, Order, Renewal
-from tests.integration.tasks.test_idempotent_task import worker
 
-from .bookshop_fixtures import shop
 from .paying.bookshop import paste_release
 from .paying.project import Project
 from .stripe_stand_in import error
-
-__all__ = ["shop", "worker"]
 
 pytestmark = pytest.mark.full
 

@@ -16,11 +16,8 @@ from example_project.storefront.models import Invoice, Order, Payment
 from tests.support.releases import RELEASES, ROOT
 from tests.support.walkthrough import blocks_of
 
-from .bookshop_fixtures import shop
 from .paying.storefront import load, run_task
-from .test_stripe_pay_button import list_refunds, paid, store
-
-__all__ = ["paid", "shop", "store"]
+from .storefront_helpers import list_refunds
 
 pytestmark = pytest.mark.full
 

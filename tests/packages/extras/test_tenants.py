@@ -10,10 +10,6 @@ from pathlib import Path
 import pytest
 from django.db import connection
 
-from tests.support.fixtures import empty_database
-
-__all__ = ["empty_database"]
-
 pytestmark = pytest.mark.skipif(connection.vendor != "postgresql", reason="only PostgreSQL has schemas")
 
 

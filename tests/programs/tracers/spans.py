@@ -8,7 +8,7 @@ from django.urls import path
 
 from django_idempotency.drf import idempotent
 from django_idempotency.urls import protect
-from tests.integration.urls.test_protect import (
+from tests.integration.urls.views import (
     PROTECTED,
     Api,
     Page,
@@ -16,13 +16,9 @@ from tests.integration.urls.test_protect import (
     assert_replayed,
     namesake,
     order,
-    send,
-    serve,
     staff_by_wrapt,
     staff_only,
 )
-
-__all__ = ["send", "serve"]
 
 pytestmark = pytest.mark.django_db
 

@@ -8,7 +8,7 @@ from django.test import Client
 
 from django_idempotency.signatures import StripeSignature
 from example_project.marketplace.models import Order
-from tests.packages.extras.bookshop_fixtures import SECRET
+from tests.packages.extras.bookshop_helpers import SECRET
 
 from .customer import Customer
 from .staff import Staff
