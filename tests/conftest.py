@@ -24,9 +24,9 @@ from django.db.models import QuerySet
 from django.utils import translation
 
 from example_project.demo.postgres import ON_SQLITE
-from tests.support import claim_paths
-from tests.support.tiers import TIERS
-from tests.support.vendors import DATABASE
+from tests.support.databases import claim_paths
+from tests.support.databases.vendors import DATABASE
+from tests.support.repository.tiers import TIERS
 
 pytest_plugins = [
     "tests.fixtures.callers",

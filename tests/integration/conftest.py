@@ -10,10 +10,10 @@ from django.db import connection, connections
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations.definitions import registry
 from django_idempotency.routers import KeyRouter
-from tests.support.backends import PLAIN, Backend
-from tests.support.laboratory import LaboratoryFile
-from tests.support.outside import OUTSIDE, Outside
-from tests.support.workshops import Workshop
+from tests.support.databases.backends import PLAIN, Backend
+from tests.support.databases.laboratory import LaboratoryFile
+from tests.support.payments.outside import OUTSIDE, Outside
+from tests.support.payments.workshops import Workshop
 
 
 @pytest.fixture

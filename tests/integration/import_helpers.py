@@ -1,6 +1,6 @@
 """What the tests of importing the public names share."""
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 REFERENCE = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8")
 

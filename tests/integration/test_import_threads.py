@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.support.interpreters import python
-from tests.support.releases import ROOT
+from tests.support.processes.interpreters import python
+from tests.support.repository.releases import ROOT
 
 from .import_helpers import REFERENCE, SET_UP
 
@@ -23,7 +23,7 @@ APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_idempotenc
 
 
 def read_import_order(modules, apps):
-    command = [sys.executable, "-m", "tests.support.import_order", ",".join(modules), *apps]
+    command = [sys.executable, "-m", "tests.support.processes.import_order", ",".join(modules), *apps]
     return json.loads(subprocess.check_output(command, cwd=ROOT, timeout=120))
 
 

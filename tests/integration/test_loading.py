@@ -9,8 +9,8 @@ import sys
 import pytest
 from django.db import connection
 
-from tests.support import small_project
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
+from tests.support.sites import small_project
 
 pytestmark = pytest.mark.wide
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.interpreters import python
+from tests.support.processes.interpreters import python
 
 from .import_helpers import REFERENCE, SET_UP
 

@@ -25,7 +25,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import TIERS
+from tests.support.repository.tiers import TIERS
 
 PROJECT = Path(__file__).resolve().parents[2]
 PACKAGE = "django_idempotency"

@@ -1,0 +1,1 @@
+"""Helpers that the tests of several folders use. Their fixtures are in ``tests/fixtures``."""

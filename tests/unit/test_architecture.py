@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.programs.protections import EXPECTED_IN
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 pytestmark = pytest.mark.wide
 

@@ -29,7 +29,7 @@ from django_idempotency.core.errors import MalformedBody
 from django_idempotency.core.fingerprint import Content, EmptyBody, JsonBody, MultipartBody, OpaqueBody, fingerprint
 from django_idempotency.http.bodies import call_and_rewind, keep_readable, preserve_request, read_body
 from django_idempotency.internals.django import streams
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 FORM = "application/x-www-form-urlencoded"
 

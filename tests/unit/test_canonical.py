@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.canonical import canonical_json, canonicalize, parse_exactly
-from tests.support.json_texts import text_or_none, write_json
+from tests.support.sending.json_texts import text_or_none, write_json
 
 
 def canonical(text: str | bytes) -> bytes:

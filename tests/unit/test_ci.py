@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 pytestmark = [pytest.mark.wide, pytest.mark.skipif(sys.platform != "linux", reason="needs the Bash of Linux")]
 

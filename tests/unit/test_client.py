@@ -14,7 +14,7 @@ from httpx_retries import RetryTransport, aretry_request, retry_request
 
 from django_idempotency.client import keyed
 from django_idempotency.core.errors import MalformedKey
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 KEY = UUID("c4ca4238-a0b9-4382-8dcc-509a6f75849b")
 

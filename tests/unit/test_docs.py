@@ -24,8 +24,8 @@ from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
 from django_idempotency.operations import derive_key, operation
 from django_idempotency.signals import RequestOutcome, counted, report
-from tests.support.recipes import find_recipe, run_recipe
-from tests.support.walkthrough import REPOSITORY, blocks_of
+from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.walkthrough import REPOSITORY, blocks_of
 
 # What takes fields of a policy as keywords, beside the policy itself.
 DECORATORS = {"idempotent", "idempotent_view"}

@@ -14,7 +14,7 @@ from django.utils.safestring import mark_safe
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.values.documents import NotStorable, as_document, sorted_by_name
-from tests.support.json_values import json_values
+from tests.support.sending.json_values import json_values
 
 
 class Colour(str, Enum):

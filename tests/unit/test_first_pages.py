@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from tests.support.recipes import find_recipe
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.recipes import find_recipe
+from tests.support.repository.walkthrough import REPOSITORY
 
 
 def read(path):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import django_idempotency
-from tests.support.interpreters import python
+from tests.support.processes.interpreters import python
 
 
 def test_what_settings_and_clients_are_written_with_imports_no_django():

@@ -14,7 +14,7 @@ from django_idempotency import IdempotencyPolicy
 from django_idempotency.core.errors import MalformedKey
 from django_idempotency.http.requests import place_of_key, read_key
 from django_idempotency.keys import from_body, from_form, from_header
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 
 def post(data, content_type="application/json", **extra):

@@ -3,7 +3,7 @@
 import re
 
 from django_idempotency.conf import SETTINGS
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 DOCS = REPOSITORY / "docs"
 REFERENCE = DOCS / "reference/settings.md"

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 LINK = re.compile(r"\bdocs(?:\.example\.com)?/([\w/-]+)\.(?:md|html)(?:#([\w-]+))?")
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 import pytest
 
 import django_idempotency
-from tests.support.releases import RELEASES, ROOT
+from tests.support.repository.releases import RELEASES, ROOT
 
 pytestmark = pytest.mark.wide
 

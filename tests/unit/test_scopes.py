@@ -19,7 +19,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.notices import forget_warnings
 from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
 from django_idempotency.support.display import describe_caller
-from tests.support.user_models import ApiKey, Customer, Member, PartnerKey, Seat, Staff, Subject
+from tests.support.sites.user_models import ApiKey, Customer, Member, PartnerKey, Seat, Staff, Subject
 
 
 def request(user, auth=None):

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 pytestmark = pytest.mark.wide
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 PACKAGE = REPOSITORY / "django_idempotency"
 pytestmark = pytest.mark.thorough

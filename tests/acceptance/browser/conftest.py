@@ -19,10 +19,10 @@ from django_idempotency.models import OldestInFlight, OutcomeCount
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions, list_partitions
 from django_idempotency.storage.base import NEVER
-from tests.support.browser import Browser, browsing
-from tests.support.commits import delete_everything
-from tests.support.records import claim, held, seal_many, stale
-from tests.support.servers import served
+from tests.support.databases.commits import delete_everything
+from tests.support.databases.records import claim, held, seal_many, stale
+from tests.support.processes.browser import Browser, browsing
+from tests.support.processes.servers import served
 
 from .dashboard_helpers import EXPORT, PAY, REFUND
 
@@ -63,7 +63,7 @@ def opened(filled, tmp_path_factory) -> Iterator[Browser]:
     client.force_login(user)
     with (
         served(
-            {"DJANGO_SETTINGS_MODULE": "tests.support.admin_settings", "IDEMPOTENCY_COUNTS": "true"}, workers=1
+            {"DJANGO_SETTINGS_MODULE": "tests.support.sites.admin_settings", "IDEMPOTENCY_COUNTS": "true"}, workers=1
         ) as api,
         browsing(api.url, tmp_path_factory.mktemp("profile")) as opened,
     ):

@@ -4,8 +4,8 @@ from contextlib import contextmanager
 
 from django.db import connection
 
-from tests.support.form_settings import GATE
-from tests.support.waiting import eventually
+from tests.support.sites.form_settings import GATE
+from tests.support.timing.waiting import eventually
 
 
 @contextmanager

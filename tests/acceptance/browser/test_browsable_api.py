@@ -6,10 +6,10 @@ from django.contrib.auth.models import Group, User
 from django.test import Client
 
 from django_idempotency.models import IdempotencyKey
-from tests.support.browser import browsing
-from tests.support.recipes import find_recipe
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+from tests.support.repository.recipes import find_recipe
+from tests.support.timing.waiting import eventually
 
 from .form_helpers import closed_gate
 
@@ -20,7 +20,7 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
     template.parent.mkdir()
     template.write_text(find_recipe("views.md", "idempotency_browsable_api", language="django"))
     environment = {
-        "DJANGO_SETTINGS_MODULE": "tests.support.browsable_settings",
+        "DJANGO_SETTINGS_MODULE": "tests.support.sites.browsable_settings",
         "IDEMPOTENCY_MAX_WAIT": "30",
         "TEMPLATE_FOLDER": str(template.parents[1]),
     }

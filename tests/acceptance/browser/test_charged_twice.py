@@ -12,7 +12,7 @@ from django.test import Client, override_settings
 from django_idempotency.models import IdempotencyKey
 from example_project.payments import services
 from example_project.payments.models import Account
-from tests.support.bank import Bank
+from tests.support.payments.bank import Bank
 
 from .dashboard_helpers import LIST, SCREENSHOTS, size_of_png
 

@@ -16,10 +16,10 @@ from selenium.webdriver.common.keys import Keys
 from example_project.demo.checkout.network import checkout
 from example_project.demo.client import send
 from example_project.demo.processor import ProcessorServer
-from tests.support.browser import browsing
-from tests.support.commits import delete_everything
-from tests.support.servers import url_of_tests
-from tests.support.waiting import eventually
+from tests.support.databases.commits import delete_everything
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import url_of_tests
+from tests.support.timing.waiting import eventually
 
 PICTURE = Path(__file__).resolve().parents[3] / "docs/_static/checkout.png"
 PATIENCE = 60.0
@@ -54,7 +54,7 @@ def opened(django_db_setup, django_db_blocker, processor, tmp_path_factory):
         pytest.skip("a browser and a server need a database that both can use at once")
     environment = {
         "DATABASE_URL": url_of_tests(),
-        "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
+        "DJANGO_SETTINGS_MODULE": "tests.support.sites.served_settings",
         "PROCESSOR_URL": processor.url,
         "PROCESSOR_TIMEOUT": "20",
     }

@@ -8,8 +8,8 @@ import pytest
 from django.contrib.auth.models import Group, User
 
 from example_project.payments.models import Order
-from tests.support.browser import browsing, find_program
-from tests.support.servers import served
+from tests.support.processes.browser import browsing, find_program
+from tests.support.processes.servers import served
 
 KY = "ky@2.2.0"
 
@@ -20,7 +20,7 @@ def opened(django_db_setup, django_db_blocker, tmp_path_factory):
     # Not by --prefix, with which npm misses its global settings, such as the certificates of a proxy.
     (folder / "package.json").write_text("{}")
     subprocess.run([find_program("npm"), "install", "--ignore-scripts", "--no-audit", KY], cwd=folder, check=True)
-    environment = {"ROOT_URLCONF": "tests.support.script_urls", "KY_FOLDER": str(folder / "node_modules/ky")}
+    environment = {"ROOT_URLCONF": "tests.support.sites.script_urls", "KY_FOLDER": str(folder / "node_modules/ky")}
     with (
         django_db_blocker.unblock(),
         served(environment, workers=1) as api,

@@ -8,9 +8,9 @@ from django.contrib.auth.models import Group, User
 from django.test import Client
 from selenium.webdriver import ActionChains
 
-from tests.support.browser import browsing
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+from tests.support.timing.waiting import eventually
 
 from .form_helpers import click_until_another_page_comes
 
@@ -19,7 +19,7 @@ FORMS = [("/add/", "button", "/done/"), ("/shop/auth/group/add/", "[name=_save]"
 
 @pytest.fixture(scope="module")
 def opened(django_db_setup, django_db_blocker, tmp_path_factory):
-    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.form_settings", "IDEMPOTENCY_MAX_WAIT": "30"}
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.sites.form_settings", "IDEMPOTENCY_MAX_WAIT": "30"}
     with (
         django_db_blocker.unblock(),
         served(environment, workers=1, threads=32) as api,

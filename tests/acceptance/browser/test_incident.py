@@ -7,7 +7,7 @@ from django.utils import timezone
 
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage.ages import needs_review
-from tests.support.incidents import leave_waiting, record_backlog
+from tests.support.payments.incidents import leave_waiting, record_backlog
 
 from .dashboard_helpers import PAGE
 

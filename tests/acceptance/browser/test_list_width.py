@@ -7,7 +7,7 @@ from django.contrib.auth.models import Permission, User
 from django.utils import timezone
 
 from django_idempotency.core.causes import Cause
-from tests.support.reviews import in_review
+from tests.support.databases.reviews import in_review
 
 from .dashboard_helpers import LIST, PAGE, PAY
 

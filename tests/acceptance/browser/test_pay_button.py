@@ -8,9 +8,9 @@ from rest_framework.authtoken.models import Token
 
 from example_project.storefront.models import Order
 from tests.packages.extras.stripe_stand_in import error
-from tests.support.browser import browsing
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+from tests.support.timing.waiting import eventually
 
 UNEXPECTED_STATE = {
     "type": "invalid_request_error",
@@ -65,7 +65,7 @@ class Tab:
 @pytest.fixture(scope="module")
 def opened(django_db_setup, django_db_blocker, shared_stand_in, tmp_path_factory):
     environment = {
-        "ROOT_URLCONF": "tests.support.pay_button_urls",
+        "ROOT_URLCONF": "tests.support.sites.pay_button_urls",
         "STRIPE_API_KEY": "sk_test_none",
         "STRIPE_WEBHOOK_SECRET": "whsec_for_tests",
         "STRIPE_URL": shared_stand_in.url,

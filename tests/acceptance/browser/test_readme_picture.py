@@ -8,7 +8,7 @@ from django.utils import timezone
 
 from django_idempotency.core.causes import Cause, Reason
 from django_idempotency.storage.ages import claims_in_flight
-from tests.support.reviews import in_review
+from tests.support.databases.reviews import in_review
 
 from .dashboard_helpers import PAGE, PAY, REFUND, SCREENSHOTS, size_of_png
 

@@ -12,11 +12,11 @@ from selenium.common.exceptions import ElementClickInterceptedException
 
 from django_idempotency.core.causes import Cause
 from tests.integration.admin.action_helpers import staff
-from tests.support.backlogs import copy_claim
-from tests.support.browser import browsing
-from tests.support.reviews import ids_in_review, in_review
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.databases.backlogs import copy_claim
+from tests.support.databases.reviews import ids_in_review, in_review
+from tests.support.processes.browser import browsing
+from tests.support.processes.servers import served
+from tests.support.timing.waiting import eventually
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 
@@ -30,7 +30,7 @@ def theme(request):
 def browser(theme, committed_on_server, tmp_path):
     if connection.vendor != "postgresql":
         pytest.skip("a browser and a server need a database that both can use at once")
-    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.theme_settings", "ADMIN_THEME": theme}
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.sites.theme_settings", "ADMIN_THEME": theme}
     with served(environment, workers=1) as api, browsing(api.url, tmp_path) as browser:
         browser.log_in(staff("view", "change", "release").cookies[settings.SESSION_COOKIE_NAME].value)
         yield browser

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.brokers import KINDS, Broker, broker_of
-from tests.support.servers import url_of_tests
+from tests.support.processes.brokers import KINDS, Broker, broker_of
+from tests.support.processes.servers import url_of_tests
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -75,7 +75,7 @@ def start(committed_on_server, broker, processor, tmp_path) -> Iterator[Callable
     """Start ``worker`` or ``beat``, on this test's queue and database."""
     usual = {
         "DATABASE_URL": url_of_tests(),
-        "DJANGO_SETTINGS_MODULE": "tests.support.celery_settings",
+        "DJANGO_SETTINGS_MODULE": "tests.support.sites.celery_settings",
         "PROCESSOR_URL": processor.url,
         # A lease that ends soon, and a sweeper that takes over soon after: twice the time that a call has.
         "IDEMPOTENCY_LEASE": "1",

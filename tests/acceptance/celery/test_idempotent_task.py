@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from example_project.payments.models import Transfer
-from tests.support import invoices
-from tests.support.waiting import eventually
+from tests.support.payments import invoices
+from tests.support.timing.waiting import eventually
 
 # Python processes that load Django, on a machine that does other things too.
 WITHIN = 60.0

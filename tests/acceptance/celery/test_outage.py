@@ -9,7 +9,7 @@ from django.db import connection
 
 from tests.programs.outage.shop import PROGRAMS
 from tests.programs.soak.processes import PATH
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 
 @pytest.mark.timeout(1500)

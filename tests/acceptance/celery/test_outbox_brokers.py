@@ -6,19 +6,19 @@ import subprocess
 import sys
 
 from django_idempotency.models import StagedTask
-from tests.support import invoices
-from tests.support.broker_proxy import BrokerProxy
-from tests.support.card_payments import let_time_pass
-from tests.support.servers import url_of_tests
-from tests.support.waiting import eventually
+from tests.support.payments import invoices
+from tests.support.payments.card_payments import let_time_pass
+from tests.support.processes.broker_proxy import BrokerProxy
+from tests.support.processes.servers import url_of_tests
+from tests.support.timing.waiting import eventually
 
-PLACE = "import django; django.setup(); from tests.support.invoice_tasks import place; place({})"
+PLACE = "import django; django.setup(); from tests.support.payments.invoice_tasks import place; place({})"
 
 
 def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker):
     def place(order, kill_at=None, url=broker.url):
         environment = {
-            "DJANGO_SETTINGS_MODULE": "tests.support.celery_settings",
+            "DJANGO_SETTINGS_MODULE": "tests.support.sites.celery_settings",
             "DATABASE_URL": url_of_tests(),
             "CELERY_BROKER_URL": url,
             # The outbox has to ask for confirmations by itself.
@@ -49,7 +49,7 @@ def test_each_committed_intent_has_one_effect_and_no_other_has_any(start, broker
 
 
 def test_a_process_that_exits_first_sends_its_tasks_in_the_background(committed_on_server, broker):
-    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.celery_settings", "DATABASE_URL": url_of_tests()}
+    environment = {"DJANGO_SETTINGS_MODULE": "tests.support.sites.celery_settings", "DATABASE_URL": url_of_tests()}
     hurried = "import django_idempotency.outbox.sending as s; s._FOREGROUND_SECONDS = 0; place("
     code = PLACE.format(1).replace("place(", hurried)
     subprocess.run([sys.executable, "-c", code], env=os.environ | broker.environment | environment, check=True)

@@ -21,7 +21,7 @@ from kombu.common import Broadcast
 
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import celery_messages, sending, stage, staging
-from tests.support.broker_proxy import BrokerProxy
+from tests.support.processes.broker_proxy import BrokerProxy
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

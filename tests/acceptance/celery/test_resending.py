@@ -28,7 +28,7 @@ from django_idempotency.outbox.sending import Patience
 from django_idempotency.outbox.staged_tasks import measure_backlog
 from django_idempotency.recovery.sweeping import Sweep
 from django_idempotency.tasks import IdempotentTask
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 mail = Mock(return_value=None)
 

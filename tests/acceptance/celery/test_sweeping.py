@@ -6,8 +6,8 @@ import pytest
 
 from django_idempotency.models import IdempotencyKey, StagedTask
 from example_project.demo.processor import Fault
-from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass
-from tests.support.waiting import eventually
+from tests.support.payments.card_payments import CardPayer, assert_consistent, let_time_pass
+from tests.support.timing.waiting import eventually
 
 SWEEP = "django_idempotency.tasks.sweep"
 

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import MySQLdb
 
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 # Under root, the rsync of a state transfer would write as nobody.
 USER = "mysql" if os.getuid() == 0 else getpass.getuser()

@@ -15,8 +15,8 @@ import psycopg
 import pytest
 
 from example_project.demo import postgres
-from tests.support import waiting
-from tests.support.poolers import pgbouncer
+from tests.support.processes.poolers import pgbouncer
+from tests.support.timing import waiting
 
 pytestmark = pytest.mark.thorough
 

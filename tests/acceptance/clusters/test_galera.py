@@ -9,7 +9,7 @@ from multiprocessing import get_context
 import pytest
 
 from tests.acceptance.clusters import galera_shop as shop
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 pytestmark = [pytest.mark.thorough, pytest.mark.mariadb]
 

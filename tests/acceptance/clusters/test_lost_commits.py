@@ -10,7 +10,7 @@ import pytest
 
 from example_project.demo.postgres import PostgresServer
 from example_project.demo.processor import ProcessorServer
-from tests.support.hot_standby import manage, standby_of
+from tests.support.processes.hot_standby import manage, standby_of
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 

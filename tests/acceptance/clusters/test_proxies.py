@@ -11,9 +11,9 @@ import pytest
 from django.contrib.auth.models import Group
 from django.db import connection
 
-from tests.support.recipes import find_recipe
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.processes.servers import served
+from tests.support.repository.recipes import find_recipe
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.thorough
 
@@ -29,7 +29,7 @@ def upstreams(django_db_setup, arrivals):
     if connection.vendor == "sqlite":
         pytest.skip("SQLite has one writer")
     environment = {
-        "ROOT_URLCONF": "tests.support.dying_urls",
+        "ROOT_URLCONF": "tests.support.sites.dying_urls",
         "ARRIVALS": str(arrivals),
         "GUNICORN_CMD_ARGS": "--preload",  # A killed worker is replaced sooner.
     }

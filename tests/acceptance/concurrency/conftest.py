@@ -6,8 +6,8 @@ import pytest
 from django.db import connections
 
 from django_idempotency import failpoints
-from tests.support.pauses import Failpoints
-from tests.support.server_logs import printing_the_log
+from tests.support.processes.server_logs import printing_the_log
+from tests.support.timing.pauses import Failpoints
 
 
 @pytest.fixture

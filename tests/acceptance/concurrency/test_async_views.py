@@ -18,11 +18,14 @@ from django.utils import timezone
 from django_idempotency import IdempotencyMode
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
-from tests.support.asgi import Visit
-from tests.support.async_urls import HALVES, WAYS
-from tests.support.leases import states
+from tests.support.sending.asgi import Visit
+from tests.support.sites.async_urls import HALVES, WAYS
+from tests.support.timing.leases import states
 
-pytestmark = [pytest.mark.urls("tests.support.async_urls"), pytest.mark.usefixtures("quick_flush", "transactional_db")]
+pytestmark = [
+    pytest.mark.urls("tests.support.sites.async_urls"),
+    pytest.mark.usefixtures("quick_flush", "transactional_db"),
+]
 
 MOMENTS = ("after_claim", "before_call", "after_seal")
 """Of a request. At ``before_call`` the view has had half of its effect."""

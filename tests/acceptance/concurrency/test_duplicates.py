@@ -9,14 +9,14 @@ from itertools import product
 import pytest
 
 from example_project.payments import services
-from tests.support import claim_paths
-from tests.support.calls import ask
-from tests.support.leases import let_leases_lapse, states
-from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
-from tests.support.payer import effects
-from tests.support.waiting import until_waiting, waiting_sessions
+from tests.support.databases import claim_paths
+from tests.support.payments.payer import effects
+from tests.support.sending.calls import ask
+from tests.support.sites.modes import ATOMIC, LEASED, TRANSACTIONAL
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.waiting import until_waiting, waiting_sessions
 
-pytestmark = pytest.mark.urls("tests.support.charges_urls")
+pytestmark = pytest.mark.urls("tests.support.sites.charges_urls")
 
 OWNED = pytest.mark.parametrize("point", ["after_claim", "after_seal"])
 """The first and the last moment at which a request has the key and has not yet committed."""

@@ -17,10 +17,10 @@ from django.db import transaction
 from django_idempotency import IdempotencyMode
 from django_idempotency.core.errors import InProgress, LeaseLost, TransactionConflict
 from django_idempotency.functions import once
-from tests.support import invoices
-from tests.support.leases import let_leases_lapse, states
-from tests.support.servers import url_of_tests
-from tests.support.waiting import eventually
+from tests.support.payments import invoices
+from tests.support.processes.servers import url_of_tests
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.usefixtures("committed_on_server")
 
@@ -78,7 +78,7 @@ def test_a_caller_that_has_lost_its_writes_in_a_deadlock_is_not_told_to_skip_a_k
     assert {each.result(60) for each in started} == {True, None}
 
 
-KILLED = "import django; django.setup(); from tests.support import invoices; invoices.{}(7)"
+KILLED = "import django; django.setup(); from tests.support.payments import invoices; invoices.{}(7)"
 
 
 @pytest.mark.full

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from django.db import connection
 
-from tests.support.calls import ask, call
-from tests.support.crowds import Crowd
-from tests.support.leases import states
-from tests.support.modes import ATOMIC, LEASED
-from tests.support.payer import effects
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import served
+from tests.support.sending.calls import ask, call
+from tests.support.sites.modes import ATOMIC, LEASED
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.leases import states
+from tests.support.timing.waiting import eventually
 
 pytestmark = [
-    pytest.mark.urls("tests.support.charges_urls"),
+    pytest.mark.urls("tests.support.sites.charges_urls"),
     pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL"),
 ]
 

@@ -13,9 +13,9 @@ from django_idempotency.operations import derive_key
 from example_project.demo.processor import Fault
 from example_project.payments import processor as client
 from example_project.payments.models import Account, CardPayment, LedgerEntry, Transfer
-from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record
-from tests.support.servers import url_of_tests
-from tests.support.sweepers import Sweepers
+from tests.support.payments.card_payments import CardPayer, assert_consistent, let_time_pass, record
+from tests.support.processes.servers import url_of_tests
+from tests.support.processes.sweepers import Sweepers
 
 AMOUNT = 42_00
 SWEEPERS, STALE = 8, 200

@@ -23,8 +23,8 @@ from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from example_project.payments import ledger
 from example_project.payments.models import Account, Transfer
-from tests.support.waiting import eventually
-from tests.support.workshops import run_once
+from tests.support.payments.workshops import run_once
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.usefixtures("committed_on_server")
 

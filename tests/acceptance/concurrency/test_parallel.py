@@ -8,14 +8,14 @@ from django.db import connection
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.state import transaction_on
 from example_project.payments.models import Charge
-from tests.support.calls import ask, call
-from tests.support.leases import let_leases_lapse, states
-from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
-from tests.support.payer import effects
-from tests.support.servers import served
-from tests.support.waiting import waiting_sessions
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import served
+from tests.support.sending.calls import ask, call
+from tests.support.sites.modes import ATOMIC, LEASED, TRANSACTIONAL
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.waiting import waiting_sessions
 
-pytestmark = pytest.mark.urls("tests.support.charges_urls")
+pytestmark = pytest.mark.urls("tests.support.sites.charges_urls")
 
 ROUNDS = 100
 

@@ -7,9 +7,9 @@ from django.db import connections
 
 from django_idempotency.core.states import Verdict
 from django_idempotency.retention.partitions import read_intervals
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.timing.crowds import Crowd
 
 
 @pytest.mark.parametrize("owner_expires", [-60.0, 60.0], ids=["owner before", "owner after"])

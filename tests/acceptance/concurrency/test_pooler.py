@@ -23,13 +23,13 @@ from django_idempotency.storage import store_for
 from django_idempotency.transactions import connecting
 from django_idempotency.transactions.connecting import background_connection, own_connection
 from django_idempotency.transactions.state import transaction_on
-from tests.support.advisory_locks import run_together
-from tests.support.calls import ask
-from tests.support.modes import ATOMIC, LEASED, TRANSACTIONAL
-from tests.support.payer import effects
-from tests.support.poolers import pgbouncer
+from tests.support.databases.advisory_locks import run_together
+from tests.support.payments.payer import effects
+from tests.support.processes.poolers import pgbouncer
+from tests.support.sending.calls import ask
+from tests.support.sites.modes import ATOMIC, LEASED, TRANSACTIONAL
 
-pytestmark = pytest.mark.urls("tests.support.charges_urls")
+pytestmark = pytest.mark.urls("tests.support.sites.charges_urls")
 
 
 @pytest.fixture

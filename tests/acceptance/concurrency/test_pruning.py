@@ -12,10 +12,8 @@ from django.db import DatabaseError, connections, transaction
 from django_idempotency.core.states import Sealing, Verdict
 from django_idempotency.retention import partitions, removal
 from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
-from tests.support import pruners
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.partitions import (
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.partitions import (
     expire_in,
     fill_past,
     is_attached,
@@ -24,7 +22,9 @@ from tests.support.partitions import (
     make_past,
     older_transaction,
 )
-from tests.support.waiting import eventually
+from tests.support.processes import pruners
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 PATIENT = 90.0
 

@@ -10,11 +10,11 @@ from django_idempotency.core.states import Verdict
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import pruning
 from django_idempotency.retention.rules import MARGIN
-from tests.support import pruners
-from tests.support.keys import Keys, new_claim, rival_of
-from tests.support.laboratory import LaboratoryFile, empty
-from tests.support.pauses import Failpoints
-from tests.support.waiting import eventually
+from tests.support.databases.keys import Keys, new_claim, rival_of
+from tests.support.databases.laboratory import LaboratoryFile, empty
+from tests.support.processes import pruners
+from tests.support.timing.pauses import Failpoints
+from tests.support.timing.waiting import eventually
 
 EXPIRED = 3 * pruning._CHUNK
 AGO = 2 * MARGIN

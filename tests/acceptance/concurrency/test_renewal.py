@@ -26,16 +26,16 @@ from django_idempotency.operations import operation
 from django_idempotency.storage import store_for
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.state import transaction_on
-from tests.support.calls import ask
-from tests.support.leases import states
-from tests.support.modes import LEASED, TRANSACTIONAL
-from tests.support.payer import effects
-from tests.support.waiting import eventually, sessions, until_waiting
+from tests.support.payments.payer import effects
+from tests.support.sending.calls import ask
+from tests.support.sites.modes import LEASED, TRANSACTIONAL
+from tests.support.timing.leases import states
+from tests.support.timing.waiting import eventually, sessions, until_waiting
 
 pytestmark = [
     # tests/acceptance/crash/test_promise.py has a renewal for every run.
     pytest.mark.full,
-    pytest.mark.urls("tests.support.charges_urls"),
+    pytest.mark.urls("tests.support.sites.charges_urls"),
     pytest.mark.usefixtures("short_leases"),
 ]
 
@@ -273,7 +273,7 @@ def test_a_row_that_somebody_holds_keeps_no_other_lease_from_being_renewed(slow,
 def run(script, **environment):
     """A Python of its own, on the tests' database unless the environment names another."""
     url = urlsplit(os.environ["DATABASE_URL"])._replace(path=f"/{connection.settings_dict['NAME']}")
-    settings = {"DATABASE_URL": urlunsplit(url), "DJANGO_SETTINGS_MODULE": "tests.support.served_settings"}
+    settings = {"DATABASE_URL": urlunsplit(url), "DJANGO_SETTINGS_MODULE": "tests.support.sites.served_settings"}
     done = subprocess.run(
         [sys.executable, "-c", script],
         check=False,
@@ -292,8 +292,8 @@ django.setup()
 from django.db import connections
 from django_idempotency.claims import renewal
 from django_idempotency.models import IdempotencyKey
-from tests.support.keys import Keys, new_claim
-from tests.support.waiting import eventually
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.timing.waiting import eventually
 
 def threads():
     return sum(thread.name == "idempotency-renewal" for thread in threading.enumerate())
@@ -352,8 +352,8 @@ from django.core.management import call_command
 call_command("migrate", verbosity=0)
 from django_idempotency import IdempotencyMode
 from example_project.payments import services
-from tests.support.calls import ask
-from tests.support.payer import Payer
+from tests.support.sending.calls import ask
+from tests.support.payments.payer import Payer
 payer = Payer()
 answer = ask(payer.charge(IdempotencyMode.LEASED), token=payer.token)
 assert answer.status == 201, answer

@@ -32,7 +32,7 @@ from example_project.demo.postgres import (
     chosen_version,
     find_binaries,
 )
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.thorough
 

@@ -8,12 +8,12 @@ from datetime import timedelta
 import pytest
 
 from django_idempotency import IdempotencyMode
-from tests.support.calls import ask
-from tests.support.leases import let_leases_lapse, states
-from tests.support.payer import effects
-from tests.support.waiting import until_waiting
+from tests.support.payments.payer import effects
+from tests.support.sending.calls import ask
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.waiting import until_waiting
 
-pytestmark = pytest.mark.urls("tests.support.charges_urls")
+pytestmark = pytest.mark.urls("tests.support.sites.charges_urls")
 
 LEASED = IdempotencyMode.LEASED
 

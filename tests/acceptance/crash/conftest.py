@@ -1,6 +1,6 @@
 import pytest
 
-from tests.support.server_logs import printing_the_log
+from tests.support.processes.server_logs import printing_the_log
 
 
 @pytest.fixture(autouse=True)

@@ -12,15 +12,15 @@ import pytest
 
 from example_project.demo.client import Request
 from example_project.payments.models import Transfer
-from tests.support.async_urls import HALVES, WAYS
-from tests.support.calls import call, wire_format
-from tests.support.crowds import Crowd
-from tests.support.pauses import Failpoints
-from tests.support.servers import AsgiServer, served
+from tests.support.processes.servers import AsgiServer, served
+from tests.support.sending.calls import call, wire_format
+from tests.support.sites.async_urls import HALVES, WAYS
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.pauses import Failpoints
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("quick_flush", "transactional_db")]
 
-ENVIRONMENT = {"ROOT_URLCONF": "tests.support.async_urls"}
+ENVIRONMENT = {"ROOT_URLCONF": "tests.support.sites.async_urls"}
 
 
 @pytest.fixture(scope="module")

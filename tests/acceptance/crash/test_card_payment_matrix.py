@@ -16,8 +16,8 @@ import pytest
 
 from django_idempotency.models import IdempotencyKey
 from example_project.demo.processor import Fault, Planned
-from tests.support.card_payments import CardPayer, let_time_pass
-from tests.support.shops import PLACES, assert_one_key, assert_told_the_truth, in_flight, shop
+from tests.support.payments.card_payments import CardPayer, let_time_pass
+from tests.support.processes.shops import PLACES, assert_one_key, assert_told_the_truth, in_flight, shop
 
 PATIENCE = 0.4
 """Seconds for an answer that the processor holds back."""

@@ -11,9 +11,9 @@ import pytest
 from django_idempotency.models import IdempotencyKey, StagedTask
 from example_project.demo.processor import Fault
 from example_project.payments.models import CardPayment, LedgerEntry
-from tests.support.card_payments import CardPayer, let_time_pass
-from tests.support.shops import assert_told_the_truth, in_flight, shop
-from tests.support.waiting import eventually
+from tests.support.payments.card_payments import CardPayer, let_time_pass
+from tests.support.processes.shops import assert_told_the_truth, in_flight, shop
+from tests.support.timing.waiting import eventually
 
 LEASE = 1.0
 """In seconds, and as long as it is renewed: the database ends a transaction that is silent for so long, and rows that

@@ -15,12 +15,12 @@ from django.db.models import Sum
 
 from django_idempotency.models import OutcomeCount
 from django_idempotency.monitoring.counting import SECONDS_BETWEEN_WRITES
-from tests.support.calls import call
-from tests.support.crowds import Crowd
-from tests.support.modes import ATOMIC, LEASED
-from tests.support.payer import effects
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import served
+from tests.support.sending.calls import call
+from tests.support.sites.modes import ATOMIC, LEASED
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 ROUTE = "atomic deposit:POST"
 COUNTING = {"IDEMPOTENCY_COUNTS": "true"}

@@ -9,14 +9,14 @@ from django.db import connection
 
 from django_idempotency import failpoints
 from django_idempotency.failpoints import OF_A_REQUEST
-from tests.support.calls import ask
-from tests.support.leases import let_leases_lapse, states
-from tests.support.modes import TRANSACTIONAL
-from tests.support.pauses import Failpoints
-from tests.support.payer import effects
-from tests.support.waiting import eventually, sessions
+from tests.support.payments.payer import effects
+from tests.support.sending.calls import ask
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.pauses import Failpoints
+from tests.support.timing.waiting import eventually, sessions
 
-pytestmark = pytest.mark.urls("tests.support.charges_urls")
+pytestmark = pytest.mark.urls("tests.support.sites.charges_urls")
 
 COMMITTED = {"after_commit"}
 RELEASING = {"before_release", "after_release"}

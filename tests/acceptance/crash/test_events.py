@@ -6,14 +6,14 @@ import pytest
 
 from example_project.demo.client import Request
 from example_project.payments.models import Transfer
-from tests.support.calls import call
-from tests.support.crowds import Crowd
-from tests.support.pauses import Failpoints
-from tests.support.servers import served
+from tests.support.processes.servers import served
+from tests.support.sending.calls import call
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.pauses import Failpoints
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("quick_flush", "transactional_db")]
 
-ENVIRONMENT = {"ROOT_URLCONF": "tests.support.event_urls"}
+ENVIRONMENT = {"ROOT_URLCONF": "tests.support.sites.event_urls"}
 
 
 def test_an_event_whose_worker_is_killed_takes_effect_once_when_it_comes_twenty_times(tmp_path):

@@ -8,13 +8,13 @@ import pytest
 from django.db import connection
 
 from django_idempotency.failpoints import POINTS
-from tests.support import claim_paths
-from tests.support.calls import call
-from tests.support.leases import let_leases_lapse, states
-from tests.support.modes import LEASED, TRANSACTIONAL
-from tests.support.pauses import Failpoints
-from tests.support.payer import effects
-from tests.support.servers import ONE_REQUEST_A_PROCESS, served
+from tests.support.databases import claim_paths
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import ONE_REQUEST_A_PROCESS, served
+from tests.support.sending.calls import call
+from tests.support.sites.modes import LEASED, TRANSACTIONAL
+from tests.support.timing.leases import let_leases_lapse, states
+from tests.support.timing.pauses import Failpoints
 
 LEASE_SECONDS = 20
 

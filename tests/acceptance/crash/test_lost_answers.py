@@ -14,13 +14,13 @@ from django.db import connection
 
 from django_idempotency import IdempotencyMode
 from example_project.demo.faultproxy import Fault, FaultProxy
-from tests.support.calls import call, wire_format
-from tests.support.leases import states
-from tests.support.modes import TRANSACTIONAL
-from tests.support.pauses import Failpoints
-from tests.support.payer import effects
-from tests.support.servers import served
-from tests.support.waiting import eventually, until_waiting
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import served
+from tests.support.sending.calls import call, wire_format
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.leases import states
+from tests.support.timing.pauses import Failpoints
+from tests.support.timing.waiting import eventually, until_waiting
 
 # tests/acceptance/crash/test_promise.py has the answer that is lost after the COMMIT.
 pytestmark = pytest.mark.full

@@ -14,15 +14,15 @@ import pytest
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
 from example_project.demo.faultproxy import Fault, FaultProxy
-from tests.support import claim_paths
-from tests.support.calls import call
-from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
-from tests.support.leases import let_leases_lapse
-from tests.support.modes import ATOMIC, LEASED
-from tests.support.pauses import Failpoints
-from tests.support.payer import effects
-from tests.support.servers import served
-from tests.support.waiting import eventually
+from tests.support.databases import claim_paths
+from tests.support.payments.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import served
+from tests.support.sending.calls import call
+from tests.support.sites.modes import ATOMIC, LEASED
+from tests.support.timing.leases import let_leases_lapse
+from tests.support.timing.pauses import Failpoints
+from tests.support.timing.waiting import eventually
 
 DUPLICATES = 20
 

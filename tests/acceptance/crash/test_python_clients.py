@@ -9,8 +9,8 @@ import pytest
 
 from example_project.demo.faultproxy import Fault, FaultProxy
 from example_project.payments.models import Charge
-from tests.support.recipes import find_recipe
-from tests.support.servers import served
+from tests.support.processes.servers import served
+from tests.support.repository.recipes import find_recipe
 
 pytestmark = pytest.mark.full
 

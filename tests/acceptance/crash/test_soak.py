@@ -28,13 +28,13 @@ from django_idempotency.transactions.connecting import own_connection
 from example_project.demo.client import Request
 from example_project.demo.processor import Fault, Planned
 from example_project.payments.models import CardPayment, Charge, Transfer
-from tests.support.calls import call
-from tests.support.leases import states
-from tests.support.modes import TRANSACTIONAL
-from tests.support.partitions import drop_farthest, make_expired, today
-from tests.support.payer import Payer
-from tests.support.servers import served, serving_role, url_of_tests
-from tests.support.waiting import eventually
+from tests.support.databases.partitions import drop_farthest, make_expired, today
+from tests.support.payments.payer import Payer
+from tests.support.processes.servers import served, serving_role, url_of_tests
+from tests.support.sending.calls import call
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.leases import states
+from tests.support.timing.waiting import eventually
 
 SECONDS = float(os.environ.get("SOAK_SECONDS", "20"))
 LONG = SECONDS >= 120
@@ -245,7 +245,7 @@ def role(committed_on_server):
 def environment(processor):
     return HURRY | {
         "DATABASE_URL": url_of_tests(),
-        "DJANGO_SETTINGS_MODULE": "tests.support.served_settings",
+        "DJANGO_SETTINGS_MODULE": "tests.support.sites.served_settings",
         "PROCESSOR_URL": processor.url,
     }
 

@@ -12,13 +12,13 @@ import signal
 import pytest
 from django.db import connection
 
-from tests.support.calls import call
-from tests.support.leases import states
-from tests.support.modes import ATOMIC, LEASED
-from tests.support.pauses import Failpoints
-from tests.support.payer import effects
-from tests.support.servers import ONE_REQUEST_A_PROCESS, served
-from tests.support.waiting import eventually
+from tests.support.payments.payer import effects
+from tests.support.processes.servers import ONE_REQUEST_A_PROCESS, served
+from tests.support.sending.calls import call
+from tests.support.sites.modes import ATOMIC, LEASED
+from tests.support.timing.leases import states
+from tests.support.timing.pauses import Failpoints
+from tests.support.timing.waiting import eventually
 
 LEASE_SECONDS = 1
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 from django.db import connection, connections
 
-from tests.support.modes import TRANSACTIONAL
+from tests.support.sites.modes import TRANSACTIONAL
 
 from .phased_helpers import Outside, payment
 

@@ -4,7 +4,7 @@ from django.db import connection
 from rest_framework.permissions import AllowAny
 
 from django_idempotency import IdempotencyMode
-from tests.support.modes import ATOMIC
+from tests.support.sites.modes import ATOMIC
 
 from .site import Handling, Site, assert_replays, problem, records, rows
 from .table import Kind, Scenario, Step

@@ -10,8 +10,8 @@ from django.db import connection
 
 from django_idempotency.core.states import ClaimAnswer, Verdict
 from django_idempotency.storage import store_for
-from tests.support import claim_paths
-from tests.support.releases import ROOT
+from tests.support.databases import claim_paths
+from tests.support.repository.releases import ROOT
 
 from .site import Handling, problem, records, rows
 from .table import answers

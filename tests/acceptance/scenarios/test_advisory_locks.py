@@ -12,7 +12,7 @@ from django.db import DataError, InternalError, connection, transaction
 from django_idempotency import IdempotencyMode
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
-from tests.support.advisory_locks import NumberRace, find_locks, locked, query, run_together
+from tests.support.databases.advisory_locks import NumberRace, find_locks, locked, query, run_together
 
 from .site import Handling, effect, rows
 from .transaction_helpers import postgres_only

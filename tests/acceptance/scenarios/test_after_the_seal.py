@@ -24,8 +24,8 @@ from django_idempotency.operations import operation
 from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions
 from example_project.payments.models import Transfer
-from tests.support.keys import Keys, new_claim
-from tests.support.outside import lapse
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.payments.outside import lapse
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises

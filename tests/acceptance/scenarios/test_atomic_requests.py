@@ -25,7 +25,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
 from django_idempotency.retention import coverage
 from example_project.payments.models import Transfer
-from tests.support.opting_out import opt_out_by_wrapper
+from tests.support.sites.opting_out import opt_out_by_wrapper
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises

@@ -31,7 +31,7 @@ from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
 from django_idempotency.keys import from_body, from_form, from_header
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 from .shared_checks import Untouched, send_slowly_as_stranger
 from .site import KEY, REPLAYED, Handling, assert_replays, problem, records

@@ -27,7 +27,7 @@ from django.urls.converters import IntConverter, StringConverter
 from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view, requests
 from django_idempotency.scopes import GENERIC, by_credential
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 from .site import KEY, Handling, assert_replays, problem
 from .table import answers

@@ -24,9 +24,9 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.storage import postgres
 from example_project.payments.models import Transfer
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.waiting import eventually
+from tests.support.databases import claim_paths
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception

@@ -19,9 +19,9 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.operations.definitions import registry
 from django_idempotency.storage import store_for
-from tests.support.crowds import Crowd
-from tests.support.leases import let_leases_lapse
-from tests.support.modes import LEASED
+from tests.support.sites.modes import LEASED
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.leases import let_leases_lapse
 
 from .site import Handling, effect, problem, records, rows
 from .table import answers, raises

@@ -25,7 +25,7 @@ from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from django_idempotency.operations import operation
 from example_project.payments.models import Transfer
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .ways import WAYS, Reply

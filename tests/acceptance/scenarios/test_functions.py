@@ -40,7 +40,7 @@ from django_idempotency.operations import Declined, NotStorable, operation
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.transactions.request import RequestTransactions
 from example_project.payments.models import Transfer
-from tests.support import invoices
+from tests.support.payments import invoices
 
 from .site import effect, records, rows
 from .ways import Reply, function

@@ -19,7 +19,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.scopes import by_user_or_session
 from django_idempotency.signals import counted
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .site import KEY, assert_replays, effect, problem, records, rows
 from .ways import Reply, async_function, bare, function, viewset

@@ -24,8 +24,8 @@ from django_idempotency.operations import Happened
 from django_idempotency.recovery import decisions
 from django_idempotency.testing import recover_operations
 from example_project.payments.models import Order
-from tests.support.card_payments import let_time_pass, record
-from tests.support.form_shop import Processor, run_in_shop
+from tests.support.payments.card_payments import let_time_pass, record
+from tests.support.sites.form_shop import Processor, run_in_shop
 
 from .site import REPLAYED
 

@@ -9,7 +9,7 @@ from django.forms import modelform_factory
 from django.http import HttpResponse
 from django.urls import path
 
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .site import REPLAYED, effect, rows
 

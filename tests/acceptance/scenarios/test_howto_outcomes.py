@@ -12,7 +12,7 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
 from .table import answers, raises

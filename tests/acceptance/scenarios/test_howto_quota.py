@@ -12,7 +12,7 @@ from django.db import connection
 from rest_framework import serializers
 
 from example_project.payments.models import Transfer
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .site import assert_replays, effect, rows
 

@@ -14,7 +14,7 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .site import Handling, assert_replays, effect, problem, rows
 from .table import answers

@@ -12,7 +12,7 @@ from django.contrib.auth.models import User
 from rest_framework import permissions, serializers
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import find_recipe, run_recipe
 
 from .site import Handling, assert_replays, problem, records
 from .table import answers

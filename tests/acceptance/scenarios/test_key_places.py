@@ -15,7 +15,7 @@ from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPol
 from django_idempotency.keys import from_body, from_header
 from django_idempotency.operations import operation
 from django_idempotency.operations.definitions import registry
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers

@@ -21,7 +21,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.functions import once
 from django_idempotency.operations import operation
 from example_project.payments.models import Transfer
-from tests.support.crowds import Crowd
+from tests.support.timing.crowds import Crowd
 
 from .shared_checks import find_keepers_of_an_exception
 from .site import assert_replays, effect, records, rows

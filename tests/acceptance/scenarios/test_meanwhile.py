@@ -11,8 +11,8 @@ from django.utils import timezone
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.models import IdempotencyKey
-from tests.support.crowds import Crowd
-from tests.support.leases import let_leases_lapse
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.leases import let_leases_lapse
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception

@@ -19,7 +19,7 @@ from django_idempotency.operations import MisusedOperation, NotStorable
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
-from tests.support.workshops import run_once
+from tests.support.payments.workshops import run_once
 
 from .phased_helpers import lapse, payment, put_up, three_lines
 from .site import REPLAYED, problem, records, rows

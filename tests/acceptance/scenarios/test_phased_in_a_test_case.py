@@ -11,7 +11,7 @@ from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.operations import operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
-from tests.support.workshops import run_once
+from tests.support.payments.workshops import run_once
 
 from .phased_helpers import Outside, lapse, payment, three_lines
 from .site import Site, assert_replays, effect, problem, records, rows

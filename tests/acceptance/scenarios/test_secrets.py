@@ -27,7 +27,7 @@ from django_idempotency.scopes import by_credential, caller_of
 from django_idempotency.storage.portable import PortableStore
 from django_idempotency.storage.postgres import PostgresStore
 from example_project.payments.models import Transfer
-from tests.support.wire import Wire
+from tests.support.databases.wire import Wire
 
 from .site import Handling, records
 from .table import answers

@@ -25,7 +25,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import coverage
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.lock_timeouts import count_lock_timeouts
+from tests.support.databases.lock_timeouts import count_lock_timeouts
 
 from .site import BODY, Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises
@@ -224,7 +224,7 @@ class TestSessions:
         [
             ("django.contrib.sessions.backends.db", 403, True),
             ("django.contrib.sessions.backends.db", 503, False),
-            ("tests.support.sessions", 403, False),
+            ("tests.support.sites.sessions", 403, False),
         ],
     )
     def test_a_logout_survives_a_release(self, site, settings, engine, status, becomes_guest):

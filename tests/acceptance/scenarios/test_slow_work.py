@@ -13,7 +13,7 @@ from django_idempotency.core.errors import Held, InProgress, OutcomeUnknown, Sil
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
-from tests.support.silence import outlast_the_limit
+from tests.support.timing.silence import outlast_the_limit
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .ways import Reply, function, viewset

@@ -32,8 +32,8 @@ from django_idempotency.operations import operation
 from django_idempotency.storage.postgres import PostgresStore
 from django_idempotency.transactions.connecting import own_connection
 from example_project.payments.models import Transfer
-from tests.support.modes import LEASED
-from tests.support.waiting import eventually
+from tests.support.sites.modes import LEASED
+from tests.support.timing.waiting import eventually
 
 from .site import Handling, effect, problem, records, rows
 from .table import answers, raises

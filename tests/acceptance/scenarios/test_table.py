@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.support.modes import ATOMIC, LEASED
+from tests.support.sites.modes import ATOMIC, LEASED
 
 from .runs import Run, possible
 from .table import TABLE, Kind

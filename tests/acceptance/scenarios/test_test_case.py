@@ -8,7 +8,7 @@ from django.test import TestCase, override_settings
 from django.urls import path
 
 from example_project.payments.models import Transfer
-from tests.support.modes import TRANSACTIONAL
+from tests.support.sites.modes import TRANSACTIONAL
 
 from .site import KEY, Handling, effect, records, rows
 from .table import answers, raises

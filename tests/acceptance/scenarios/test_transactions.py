@@ -25,8 +25,8 @@ from django_idempotency.claims.claim import Claim
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
-from tests.support import invoices
-from tests.support.workshops import commits
+from tests.support.payments import invoices
+from tests.support.payments.workshops import commits
 
 from .site import Handling, assert_replays, effect, problem, records, rows
 from .table import answers, api_exception, raises

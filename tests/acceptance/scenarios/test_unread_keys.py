@@ -7,8 +7,8 @@ import re
 import pytest
 
 from django_idempotency.keys import from_body
-from tests.support.recipes import run_recipe
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.recipes import run_recipe
+from tests.support.repository.walkthrough import REPOSITORY
 
 from .shared_checks import OTHER, assert_names_the_header_and_its_advice_works, warnings_in
 from .site import Handling, assert_replays, problem, rows

@@ -19,7 +19,7 @@ from django.db import connection
 from rest_framework.parsers import BaseParser, FileUploadParser, JSONParser
 from rest_framework.permissions import BasePermission
 
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 from .site import BODY, Handling, assert_replays, effect, problem, records, rows
 from .table import answers

@@ -6,7 +6,7 @@ from django.test import Client
 from django.urls import reverse
 
 from django_idempotency.models import IdempotencyKey
-from tests.support.records import held
+from tests.support.databases.records import held
 
 SLUGS = ("sweep", "release", "resolve")
 PERMISSIONS = ("view", "change", "release", "resolve")

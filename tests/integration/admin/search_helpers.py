@@ -7,7 +7,7 @@ from html import unescape
 from django.utils import timezone
 
 from django_idempotency.core.keys import record_id
-from tests.support.records import claim
+from tests.support.databases.records import claim
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 VIEW = "example_project.payments.views.CardPaymentViewSet:create:POST"

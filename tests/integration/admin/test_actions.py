@@ -21,11 +21,11 @@ from django.utils import timezone
 from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import decisions
-from tests.support.keys import CREATED, Keys, new_claim
-from tests.support.opting_out import opt_out_by_wrapper
-from tests.support.outside import held, lapse, takes_keys, takes_no_keys
-from tests.support.waiting import until_waiting
-from tests.support.workshops import run_once
+from tests.support.databases.keys import CREATED, Keys, new_claim
+from tests.support.payments.outside import held, lapse, takes_keys, takes_no_keys
+from tests.support.payments.workshops import run_once
+from tests.support.sites.opting_out import opt_out_by_wrapper
+from tests.support.timing.waiting import until_waiting
 
 from .action_helpers import PERMISSIONS, SLUGS, decide, decision, now, page_of, staff, told
 

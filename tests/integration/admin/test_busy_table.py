@@ -14,8 +14,8 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import chunks
 from django_idempotency.storage import store_for
 from django_idempotency.support import display, finding, repeats
-from tests.support.busy_day import DAY, BusyDay
-from tests.support.records import rows_read
+from tests.support.databases.busy_day import DAY, BusyDay
+from tests.support.databases.records import rows_read
 
 from .search_helpers import LIST, answered, find, page_of, text
 

@@ -25,7 +25,7 @@ from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.rules import Attachment, Partition, plan_actions
 from django_idempotency.storage.base import NEVER
 from tests.integration.management.helpers import command
-from tests.support.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
+from tests.support.databases.records import PAY, claim, count, held, reading, rows_read, scans, seal_many, stale
 
 APP = "/admin/django_idempotency/"
 LIST = f"{APP}idempotencykey/"

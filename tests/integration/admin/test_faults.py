@@ -7,7 +7,7 @@ import pytest
 from django.core.checks import Warning as CheckWarning
 
 from django_idempotency.admin.dashboard import data
-from tests.support.records import held
+from tests.support.databases.records import held
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

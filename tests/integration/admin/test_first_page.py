@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 pytestmark = pytest.mark.wide
 
@@ -21,13 +21,13 @@ class Project:
     def __init__(self, folder):
         self.environment = os.environ | {
             "ADMIN_PROJECT_DATABASE": str(folder / "admin.sqlite3"),
-            "DJANGO_SETTINGS_MODULE": "tests.support.admin_project.settings",
+            "DJANGO_SETTINGS_MODULE": "tests.support.sites.admin_project.settings",
         }
         prepared = self.run("prepare")
         self.cookie, self.id = prepared["cookie"], prepared["id"]
 
     def run(self, *arguments):
-        command = [sys.executable, "-m", "tests.support.admin_project", *arguments]
+        command = [sys.executable, "-m", "tests.support.sites.admin_project", *arguments]
         return json.loads(subprocess.check_output(command, cwd=ROOT, env=self.environment, timeout=120))
 
     def pages(self, site):

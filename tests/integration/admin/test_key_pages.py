@@ -16,7 +16,7 @@ from django.utils import timezone
 
 from django_idempotency.admin.keys import AT_MOST
 from django_idempotency.models import IdempotencyKey
-from tests.support.records import claim as record, rows_read, seal_many, stale
+from tests.support.databases.records import claim as record, rows_read, seal_many, stale
 
 LIST = "/admin/django_idempotency/idempotencykey/"
 FINGERPRINT = bytes(range(32))  # A few digits would turn up by chance, in the random ids on a page.

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from django.contrib.staticfiles import finders
 
-from tests.support.records import held
+from tests.support.databases.records import held
 
 from .action_helpers import held_payment, read_page
 

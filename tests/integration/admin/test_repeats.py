@@ -15,7 +15,7 @@ from django_idempotency.core.fingerprint import SCHEME_OF_TOMBSTONES
 from django_idempotency.discovery.endpoints import find_webhook_endpoints
 from django_idempotency.operations.derivation import derive_key
 from django_idempotency.storage.base import NEVER
-from tests.support.records import held
+from tests.support.databases.records import held
 
 from .search_helpers import LIST, VIEW, answered, find, page_of, text
 

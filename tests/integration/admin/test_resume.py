@@ -14,8 +14,8 @@ from django_idempotency.core.causes import Cause
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import resuming
 from django_idempotency.storage.ages import SLOT_SCOPE
-from tests.support.records import claim
-from tests.support.reviews import ids_in_review, in_review
+from tests.support.databases.records import claim
+from tests.support.databases.reviews import ids_in_review, in_review
 
 from .action_helpers import staff
 

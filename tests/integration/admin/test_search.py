@@ -21,7 +21,7 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.storage.base import NEVER
 from example_project.payments.models import Account, CardPayment
-from tests.support.records import claim, count, held, rows_read, seal_many, stale
+from tests.support.databases.records import claim, count, held, rows_read, seal_many, stale
 
 from .search_helpers import KEY, LIST, VIEW, answered, find, page_of, text
 

@@ -21,7 +21,7 @@ from django_idempotency.keys import from_form
 from django_idempotency.monitoring import history
 from django_idempotency.retention import coverage, partitions
 from django_idempotency.retention.intervals import find_missing, reach_of
-from tests.support.inside_command import run_inside
+from tests.support.processes.inside_command import run_inside
 
 from .helpers import LEASED, RouteTo, by_header, ids, plain_view, text
 

@@ -17,7 +17,7 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.operations import operation
 from django_idempotency.storage.encryption import encrypt
-from tests.support.workshops import run_once
+from tests.support.payments.workshops import run_once
 
 pytest.importorskip("cryptography")
 

@@ -31,13 +31,13 @@ from django_idempotency.retention.partitions import create_partitions, list_part
 from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
 from django_idempotency.storage.inspection import Upkeep
-from tests.support.inside_command import run_inside
-from tests.support.keys import Keys, new_claim
-from tests.support.outside import held, lapse, takes_keys, takes_no_keys
-from tests.support.partitions import DAY, past, today
-from tests.support.servers import url_of_tests
-from tests.support.walkthrough import REPOSITORY
-from tests.support.workshops import run_once
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.databases.partitions import DAY, past, today
+from tests.support.payments.outside import held, lapse, takes_keys, takes_no_keys
+from tests.support.payments.workshops import run_once
+from tests.support.processes.inside_command import run_inside
+from tests.support.processes.servers import url_of_tests
+from tests.support.repository.walkthrough import REPOSITORY
 
 pytestmark = pytest.mark.full
 

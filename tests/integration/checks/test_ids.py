@@ -9,7 +9,7 @@ import pytest
 
 import django_idempotency
 from django_idempotency.checks.registered import check_settings, check_views
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 pytestmark = pytest.mark.wide
 

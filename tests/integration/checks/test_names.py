@@ -12,7 +12,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.testing import APIClient, Client
 from example_project.payments.factories import AccountFactory
-from tests.support.keys import Keys, new_claim
+from tests.support.databases.keys import Keys, new_claim
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

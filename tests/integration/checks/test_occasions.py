@@ -4,7 +4,7 @@ import pytest
 from django.core.management import call_command, execute_from_command_line
 from django.core.management.base import SystemCheckError
 
-from tests.support.inside_command import run_inside
+from tests.support.processes.inside_command import run_inside
 
 # The example project has operations, and nobody has swept the database of the tests: W050.
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]

@@ -6,8 +6,8 @@ from django.contrib.auth.models import Group
 from django_idempotency.checks.ids import short_id
 from django_idempotency.checks.registered import check_settings, check_views
 from django_idempotency.drf import PreconditionMixin
-from tests.support.accounts import routes, serve
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
+from tests.support.sites.accounts import routes, serve
 
 pytestmark = pytest.mark.wide
 

@@ -18,7 +18,7 @@ from django_idempotency.admin import IdempotentModelAdmin
 from django_idempotency.checks.registered import check_databases, check_deployment, check_settings, check_views
 from django_idempotency.http import idempotent_view
 from django_idempotency.routers import KeyRouter
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .helpers import LEASED, RouteTo, by_header, ids, plain_view, text
 

@@ -16,7 +16,7 @@ from django_idempotency import functions, register_type
 from django_idempotency.checks.ids import short_id
 from django_idempotency.functions import once
 from django_idempotency.operations import Answer, Op, operation
-from tests.support.inside_command import run_inside
+from tests.support.processes.inside_command import run_inside
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_types")]
 

@@ -33,7 +33,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.routers import KeyRouter
 from example_project.payments.models import Account
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .helpers import (
     Holder,

@@ -22,8 +22,8 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import store_for
 from django_idempotency.transactions.request import RequestTransactions
-from tests.support.keys import CREATED
-from tests.support.modes import TRANSACTIONAL
+from tests.support.databases.keys import CREATED
+from tests.support.sites.modes import TRANSACTIONAL
 
 SCOPE = "auth.user:5 charge:POST"
 WATCHED = ("lock_timeout", "idle_in_transaction_session_timeout", "synchronous_commit", "enable_seqscan")

@@ -20,11 +20,11 @@ from django_idempotency.core.keys import record_id
 from django_idempotency.core.progress import Progress
 from django_idempotency.core.states import State
 from django_idempotency.transactions.request import RequestTransactions
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.waiting import eventually
-from tests.support.wire import Wire
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.wire import Wire
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.wide
 

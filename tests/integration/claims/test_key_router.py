@@ -20,9 +20,9 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery import sweeping
 from django_idempotency.routers import KeyRouter
-from tests.support.modes import TRANSACTIONAL
-from tests.support.recipes import run_recipe
-from tests.support.workshops import run_once
+from tests.support.payments.workshops import run_once
+from tests.support.repository.recipes import run_recipe
+from tests.support.sites.modes import TRANSACTIONAL
 
 from .helpers import groups
 

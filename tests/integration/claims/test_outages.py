@@ -25,12 +25,12 @@ from django_idempotency.retention import coverage
 from django_idempotency.storage.postgres import PostgresStore
 from django_idempotency.transactions.atomic_requests import AtomicRequests
 from django_idempotency.transactions.connecting import background_connection, repeat_if_broken
-from tests.support.backends import on_mariadb, on_sqlite
-from tests.support.keys import CREATED, Keys, new_claim
-from tests.support.laboratory import SQLITE_IS_LOCKED
-from tests.support.modes import TRANSACTIONAL
-from tests.support.waiting import eventually
-from tests.support.workshops import break_connection
+from tests.support.databases.backends import on_mariadb, on_sqlite
+from tests.support.databases.keys import CREATED, Keys, new_claim
+from tests.support.databases.laboratory import SQLITE_IS_LOCKED
+from tests.support.payments.workshops import break_connection
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.waiting import eventually
 
 UNREACHABLE = {"PORT": "1"}
 READ_ONLY = {"server": {"default_transaction_read_only": "on"}}

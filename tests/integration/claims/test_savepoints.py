@@ -25,8 +25,8 @@ from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.errors import transient_cause
 from django_idempotency.transactions.request import RequestTransactions
 from django_idempotency.transactions.state import transaction_on
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.laboratory import LaboratoryFile
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.laboratory import LaboratoryFile
 
 pytestmark = pytest.mark.wide
 

@@ -7,8 +7,8 @@ import pytest
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
-from tests.support.leases import let_leases_lapse
-from tests.support.orders import by_order, sweep_now
+from tests.support.payments.orders import by_order, sweep_now
+from tests.support.timing.leases import let_leases_lapse
 
 pytestmark = pytest.mark.wide
 

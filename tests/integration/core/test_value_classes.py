@@ -18,7 +18,7 @@ from django_idempotency.core.values import places
 from django_idempotency.core.values.codec import Encoded, as_stored, decode, encode
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import NotStorable
-from tests.support.values import answer_twice
+from tests.support.sending.values import answer_twice
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_types")]
 

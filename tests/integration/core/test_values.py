@@ -18,7 +18,7 @@ from django_idempotency.core.values.codec import Encoded, as_stored, decode, enc
 from django_idempotency.core.values.documents import as_document
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.operations import Happened, NotStorable
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.usefixtures("own_types")
 

@@ -5,7 +5,7 @@ import pytest
 
 @pytest.fixture
 def shop(committed_on_server, no_operations, settings, monkeypatch):
-    from tests.support.bank import Bank
+    from tests.support.payments.bank import Bank
 
     from .runbook_helpers import Shop
 

@@ -14,9 +14,9 @@ from rest_framework.test import APIRequestFactory, force_authenticate
 from example_project.payments import models
 from example_project.payments.factories import OrderFactory
 from example_project.payments.models import Order
-from tests.support.card_payments import let_time_pass
-from tests.support.recipes import find_recipe
-from tests.support.walkthrough import REPOSITORY
+from tests.support.payments.card_payments import let_time_pass
+from tests.support.repository.recipes import find_recipe
+from tests.support.repository.walkthrough import REPOSITORY
 
 
 @shared_task

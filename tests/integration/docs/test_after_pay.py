@@ -9,7 +9,7 @@ from django.contrib.auth.models import User
 from rest_framework.test import APIRequestFactory, force_authenticate
 
 from example_project.payments import models
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -13,7 +13,7 @@ import pytest
 
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.monitoring import prometheus
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 FOLDER = REPOSITORY / "docs/monitoring"
 MANUAL = "https://docs.example.com/how-to/alerts.html"

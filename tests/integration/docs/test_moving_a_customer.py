@@ -25,9 +25,9 @@ from django_idempotency.outbox import stage
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.routers import KeyRouter
-from tests.support.laboratory import laboratory_in
-from tests.support.modes import TRANSACTIONAL
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.databases.laboratory import laboratory_in
+from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.sites.modes import TRANSACTIONAL
 
 pytestmark = pytest.mark.full
 

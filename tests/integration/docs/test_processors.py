@@ -21,10 +21,10 @@ from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass as age_calls
 from example_project.payments import models
 from example_project.payments.models import Order
-from tests.support.bank import Bank
-from tests.support.card_payments import let_time_pass, record, sweep
-from tests.support.recipes import find_recipe, run_recipe
-from tests.support.walkthrough import REPOSITORY
+from tests.support.payments.bank import Bank
+from tests.support.payments.card_payments import let_time_pass, record, sweep
+from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.walkthrough import REPOSITORY
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed_on_server", "no_operations")]
 

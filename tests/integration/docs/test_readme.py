@@ -15,8 +15,8 @@ from rest_framework.views import exception_handler
 from django_idempotency import IdempotencyError, functions, tasks
 from django_idempotency.recovery.sweeping import load_operations
 from django_idempotency.testing import recover_operations
-from tests.support.recipes import find_recipe, run_recipe
-from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of
+from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.repository.walkthrough import REPOSITORY, Walkthrough, blocks_of
 
 README = "../../README.md"
 

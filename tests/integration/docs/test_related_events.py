@@ -15,8 +15,8 @@ from django.db import connection, connections
 from django.test import RequestFactory
 from django.test.utils import isolate_apps
 
-from tests.support.recipes import find_recipe, run_recipe
-from tests.support.waiting import until_waiting
+from tests.support.repository.recipes import find_recipe, run_recipe
+from tests.support.timing.waiting import until_waiting
 
 from .webhook_helpers import SECRET, sign_for_stripe
 

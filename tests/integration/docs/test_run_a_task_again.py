@@ -18,8 +18,8 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from tests.integration.management.helpers import command
-from tests.support.records import claim, stale
-from tests.support.walkthrough import REPOSITORY
+from tests.support.databases.records import claim, stale
+from tests.support.repository.walkthrough import REPOSITORY
 
 from .runbook_helpers import find_commands
 

@@ -7,7 +7,7 @@ import pytest
 from django.core.management import get_commands, load_command_class
 
 from django_idempotency.core.causes import Cause
-from tests.support.walkthrough import REPOSITORY, section
+from tests.support.repository.walkthrough import REPOSITORY, section
 
 pytestmark = pytest.mark.wide
 

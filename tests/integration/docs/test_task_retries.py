@@ -30,8 +30,8 @@ from django_idempotency.outbox import staging
 from django_idempotency.outbox.sending import Patience
 from django_idempotency.tasks import IdempotentTask
 from example_project.payments import tasks
-from tests.support.card_payments import CardPayer
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.payments.card_payments import CardPayer
+from tests.support.repository.recipes import find_recipe, run_recipe
 
 pytestmark = [pytest.mark.full, pytest.mark.django_db(transaction=True)]
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.view_warnings import find_view_warnings
-from tests.support.walkthrough import REPOSITORY, Walkthrough, assert_printed
+from tests.support.repository.walkthrough import REPOSITORY, Walkthrough, assert_printed
+from tests.support.sites.view_warnings import find_view_warnings
 
 TUTORIAL = REPOSITORY / "docs/tutorial/index.md"
 CARD_PAYMENTS = REPOSITORY / "docs/tutorial/card-payments.md"

@@ -6,7 +6,7 @@ import pytest
 
 from example_project.payments import orders
 from example_project.payments.models import Order
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.wide
 

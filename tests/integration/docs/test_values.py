@@ -7,7 +7,7 @@ import pytest
 
 from django_idempotency.core.values.codec import as_stored
 from django_idempotency.testing import recover_operations, run_operation
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 stripe = pytest.importorskip("stripe")
 

@@ -18,7 +18,7 @@ from django.urls import path
 from django_idempotency import FingerprintRules
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import find_recipe, run_recipe
 
 from .webhook_helpers import SECRET, sign_for_stripe
 

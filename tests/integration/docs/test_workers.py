@@ -13,7 +13,7 @@ from django.contrib.auth.models import Group
 
 from django_idempotency.core.errors import InProgress, KeyReused
 from django_idempotency.functions import once
-from tests.support.walkthrough import REPOSITORY, blocks_of, section
+from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
 
 PAGE = (REPOSITORY / "docs/how-to/workers.md").read_text(encoding="utf-8")
 

@@ -12,7 +12,7 @@ from django_idempotency.drf import IdempotencyMixin
 
 @pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])
 def serve_model(request, settings):
-    from tests.support.versioned import prepare_serving
+    from tests.support.sites.versioned import prepare_serving
 
     return prepare_serving(settings, request.param)
 
@@ -45,8 +45,8 @@ def replicated(make_model, settings):
 
 @pytest.fixture
 def shop(request, make_model, no_operations):
-    from tests.support.order_programs import Shop
-    from tests.support.versioned import concurrency_fields
+    from tests.support.payments.order_programs import Shop
+    from tests.support.sites.versioned import concurrency_fields
 
     fields = {"version": concurrency_fields.AutoIncVersionField()} if hasattr(request, "param") else {}
     shop = Shop(make_model(f"Order{uuid4().hex[:8]}", **fields), make_model("Related"))

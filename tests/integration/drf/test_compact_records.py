@@ -10,7 +10,7 @@ from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.accounts import Accounts, routes, serve
+from tests.support.sites.accounts import Accounts, routes, serve
 
 pytestmark = pytest.mark.wide
 

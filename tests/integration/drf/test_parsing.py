@@ -23,7 +23,7 @@ from django_idempotency.core import fast_json
 from django_idempotency.core.canonical import canonical_json, parse_exactly
 from django_idempotency.drf import IdempotencyMixin, idempotent, parsing
 from django_idempotency.models import IdempotencyKey
-from tests.support.json_texts import write_json
+from tests.support.sending.json_texts import write_json
 
 pytestmark = pytest.mark.django_db
 

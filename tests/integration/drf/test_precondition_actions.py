@@ -20,8 +20,8 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.recovery.sweeping import sweep
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.advisory_locks import run_together
-from tests.support.versioned import action_that, save, serializer_of, stored
+from tests.support.databases.advisory_locks import run_together
+from tests.support.sites.versioned import action_that, save, serializer_of, stored
 
 CHANGES = {
     "save": save,

@@ -6,7 +6,7 @@ import pytest
 from django.db import models
 from rest_framework.response import Response
 
-from tests.support.versioned import assert_each_tag_passes_once, serializer_of
+from tests.support.sites.versioned import assert_each_tag_passes_once, serializer_of
 
 pytestmark = pytest.mark.wide
 

@@ -18,10 +18,10 @@ from django_idempotency.operations import operation
 from django_idempotency.recovery.decisions import resolve_by_person
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.advisory_locks import run_together
-from tests.support.forks import run_and_kill
-from tests.support.order_programs import Action, Payment
-from tests.support.versioned import action_that
+from tests.support.databases.advisory_locks import run_together
+from tests.support.payments.order_programs import Action, Payment
+from tests.support.processes.forks import run_and_kill
+from tests.support.sites.versioned import action_that
 
 PAYS = Payment(None, "pays", "related row")
 TIMES_OUT = replace(PAYS, bank="times out")

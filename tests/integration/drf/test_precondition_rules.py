@@ -14,9 +14,9 @@ from django.db import connection
 from hypothesis import HealthCheck, Phase, given, settings, strategies as st
 
 from django_idempotency.storage.ages import unfinished_keys
-from tests.support.interleaving import Threads
-from tests.support.order_programs import Shop, edits, patches, payments
-from tests.support.versioned import concurrency_fields
+from tests.support.payments.order_programs import Shop, edits, patches, payments
+from tests.support.sites.versioned import concurrency_fields
+from tests.support.timing.interleaving import Threads
 
 pytestmark = pytest.mark.wide
 

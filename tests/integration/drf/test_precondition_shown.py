@@ -22,10 +22,10 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
 from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.advisory_locks import run_together
-from tests.support.forks import run_and_kill
-from tests.support.order_programs import Action, Payment
-from tests.support.versioned import action_that, concurrency_fields, serializer_of, stored
+from tests.support.databases.advisory_locks import run_together
+from tests.support.payments.order_programs import Action, Payment
+from tests.support.processes.forks import run_and_kill
+from tests.support.sites.versioned import action_that, concurrency_fields, serializer_of, stored
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("no_operations")]
 

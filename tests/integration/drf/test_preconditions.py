@@ -19,9 +19,9 @@ from rest_framework.viewsets import ModelViewSet
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.accounts import Accounts, AccountSerializer, routes, serve
-from tests.support.crowds import Crowd
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
+from tests.support.sites.accounts import Accounts, AccountSerializer, routes, serve
+from tests.support.timing.crowds import Crowd
 
 pytestmark = pytest.mark.wide
 

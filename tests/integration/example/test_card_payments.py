@@ -36,10 +36,10 @@ from example_project.payments.models import CardPayment
 from example_project.payments.operations import card_payment
 from example_project.payments.serializers import CardPaymentSerializer
 from example_project.payments.services import NotPossible
-from tests.support.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
-from tests.support.commits import delete_everything
-from tests.support.records import count
-from tests.support.workshops import run_once
+from tests.support.databases.commits import delete_everything
+from tests.support.databases.records import count
+from tests.support.payments.card_payments import CardPayer, assert_consistent, let_time_pass, record, sweep
+from tests.support.payments.workshops import run_once
 
 PATIENCE = timedelta(seconds=0.3)
 """For an answer that a test holds back."""

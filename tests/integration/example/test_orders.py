@@ -13,7 +13,7 @@ from example_project.demo.processor import Fault
 from example_project.payments import ledger, orders, processor
 from example_project.payments.factories import OrderFactory, UserFactory
 from example_project.payments.models import Account, Order
-from tests.support.card_payments import let_time_pass
+from tests.support.payments.card_payments import let_time_pass
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db, pytest.mark.usefixtures("control", "no_view_warnings")]
 

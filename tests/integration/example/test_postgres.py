@@ -13,7 +13,7 @@ import pytest
 
 from example_project.demo import postgres
 from example_project.demo.postgres import PostgresServer, PostgresUnavailable
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.full
 

@@ -16,7 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from example_project.demo.processor import Fault, Planned, ProcessorServer
 from example_project.payments import processor as client
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.full
 

@@ -14,7 +14,7 @@ from django.test import Client
 from django_idempotency import IdempotencyMode
 from django_idempotency.checks.registered import check_views
 from django_idempotency.models import IdempotencyKey
-from tests.support.form_urls import Groups
+from tests.support.sites.form_urls import Groups
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 
@@ -24,7 +24,7 @@ PAGES = ["/add/", "/shop/auth/group/add/"]
 @pytest.fixture
 def browser(settings):
     """It sends the CSRF token, as browsers do."""
-    settings.ROOT_URLCONF = "tests.support.form_urls"
+    settings.ROOT_URLCONF = "tests.support.sites.form_urls"
     client = Client(enforce_csrf_checks=True)
     client.force_login(User.objects.create_superuser("ann"))
     return client

@@ -27,8 +27,18 @@ from django_idempotency.keys import from_body
 from django_idempotency.signatures import GitHubSignature, StripeSignature
 from django_idempotency.testing import RetrySafety
 from django_idempotency.webhooks import webhook_policy
-from tests.support.receivers import SECRET, SIGNATURE, WRONG, ReceiverTests, deliver, handle, route, send, signed_policy
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
+from tests.support.sites.receivers import (
+    SECRET,
+    SIGNATURE,
+    WRONG,
+    ReceiverTests,
+    deliver,
+    handle,
+    route,
+    send,
+    signed_policy,
+)
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -11,8 +11,8 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.outbox import staged_tasks
-from tests.support.keys import Keys, new_claim
-from tests.support.laboratory import LaboratoryFile
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.databases.laboratory import LaboratoryFile
 
 
 @pytest.fixture(params=["postgresql", "sqlite"])

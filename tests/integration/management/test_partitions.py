@@ -15,7 +15,7 @@ from django_idempotency.retention import coverage
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import read_intervals
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.laboratory import LaboratoryFile
+from tests.support.databases.laboratory import LaboratoryFile
 
 pytestmark = pytest.mark.wide
 

@@ -13,9 +13,9 @@ from django.core.management.base import CommandError
 from django_idempotency.management import prune as command
 from django_idempotency.retention import removal
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.keys import Keys, new_claim
-from tests.support.laboratory import LaboratoryFile, empty
-from tests.support.partitions import expire_in, is_there, make_past, past
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.databases.laboratory import LaboratoryFile, empty
+from tests.support.databases.partitions import expire_in, is_there, make_past, past
 
 pytestmark = pytest.mark.wide
 

@@ -15,8 +15,8 @@ from django.core.management import CommandError, call_command
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import derive_key
 from example_project.demo.processor import Fault
-from tests.support.card_payments import CardPayer
-from tests.support.exports import make_stripe_export
+from tests.support.payments.card_payments import CardPayer
+from tests.support.payments.exports import make_stripe_export
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -26,9 +26,9 @@ from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.ages import unfinished_keys
 from django_idempotency.storage.base import NEVER
 from tests.integration.recovery.helpers import RETENTION, sent_ago, stale
-from tests.support.backends import SERVER, on_both_stores
-from tests.support.reviews import ids_in_review, in_review
-from tests.support.workshops import SCOPE, run_once
+from tests.support.databases.backends import SERVER, on_both_stores
+from tests.support.databases.reviews import ids_in_review, in_review
+from tests.support.payments.workshops import SCOPE, run_once
 
 on_a_server = pytest.mark.parametrize("backend", [SERVER], indirect=True)
 TAKES_KEYS = {"downstream_takes_keys": True, "downstream_retention": RETENTION}

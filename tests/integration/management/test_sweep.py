@@ -27,12 +27,12 @@ from django_idempotency.monitoring import counting
 from django_idempotency.operations import Answer, Op, operation
 from django_idempotency.recovery import settling, sweeping
 from example_project.demo.processor import Fault
-from tests.support.card_payments import CardPayer, let_time_pass
-from tests.support.keys import Keys, new_claim
-from tests.support.outside import held, lapse, takes_no_keys
-from tests.support.servers import url_of_tests
-from tests.support.waiting import eventually
-from tests.support.workshops import run_once
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.payments.card_payments import CardPayer, let_time_pass
+from tests.support.payments.outside import held, lapse, takes_no_keys
+from tests.support.payments.workshops import run_once
+from tests.support.processes.servers import url_of_tests
+from tests.support.timing.waiting import eventually
 
 ONE_PAUSED = (
     "default: 1 key paused until a later sweep. If the cause is fixed, manage.py idempotency resume ends the pause."

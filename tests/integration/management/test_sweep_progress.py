@@ -14,8 +14,8 @@ from django.core.management import CommandError, call_command
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import staged_tasks
 from django_idempotency.recovery import sweeping
-from tests.support.keys import Keys, new_claim
-from tests.support.outside import held, takes_no_keys
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.payments.outside import held, takes_no_keys
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -13,8 +13,8 @@ from django.utils import timezone
 from django_idempotency.checks.registered import find_health_faults
 from django_idempotency.core.causes import Cause
 from django_idempotency.models import OutcomeCount
-from tests.support.records import claim
-from tests.support.reviews import ids_in_review, in_review
+from tests.support.databases.records import claim
+from tests.support.databases.reviews import ids_in_review, in_review
 
 pytestmark = pytest.mark.wide
 

@@ -24,8 +24,8 @@ from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.monitoring import broken_clients
 from django_idempotency.monitoring.history import add_counts, last_sweep, totals
 from django_idempotency.retention import chunks
-from tests.support.backends import on_both_stores
-from tests.support.keys import new_claim
+from tests.support.databases.backends import on_both_stores
+from tests.support.databases.keys import new_claim
 
 pytestmark = pytest.mark.wide
 

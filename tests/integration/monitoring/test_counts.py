@@ -16,7 +16,7 @@ from django_idempotency.monitoring import counting, history
 from django_idempotency.monitoring.counting import Tally
 from django_idempotency.signals import RequestOutcome, report
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.backends import on_both_stores, on_postgres, on_sqlite
+from tests.support.databases.backends import on_both_stores, on_postgres, on_sqlite
 
 pytestmark = pytest.mark.wide
 

@@ -15,8 +15,8 @@ from django_idempotency.monitoring.gauges import Gauges, count_claims, gauges
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.base import NEVER
 from tests.integration.management.helpers import command
-from tests.support.backends import on_both_stores, on_sqlite
-from tests.support.keys import new_claim
+from tests.support.databases.backends import on_both_stores, on_sqlite
+from tests.support.databases.keys import new_claim
 
 pytestmark = pytest.mark.wide
 

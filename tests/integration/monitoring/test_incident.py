@@ -24,8 +24,9 @@ from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage.base import NEVER
 from django_idempotency.support import finding
 from tests.integration.management.helpers import command
-from tests.support import outside, records
-from tests.support.incidents import leave_waiting, record_backlog
+from tests.support.databases import records
+from tests.support.payments import outside
+from tests.support.payments.incidents import leave_waiting, record_backlog
 
 pytestmark = pytest.mark.wide
 

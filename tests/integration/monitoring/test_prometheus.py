@@ -11,7 +11,7 @@ import pytest
 from django.db import connection
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.servers import url_of_tests
+from tests.support.processes.servers import url_of_tests
 
 PREPARE = """
 import django

@@ -16,8 +16,8 @@ from django_idempotency.core.policy import PolicyError
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, Happened, MisusedOperation, operation
 from django_idempotency.testing.lost_answers import LostAnswers
-from tests.support.leases import states
-from tests.support.orders import by_order, sweep_now
+from tests.support.payments.orders import by_order, sweep_now
+from tests.support.timing.leases import states
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("no_operations")]
 

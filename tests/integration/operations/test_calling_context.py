@@ -17,7 +17,7 @@ from django_idempotency.core.errors import LeaseLost, OutcomeUnknown
 from django_idempotency.core.states import ClaimVersion, State
 from django_idempotency.operations import MisusedOperation
 from django_idempotency.recovery import decisions
-from tests.support.workshops import run_once, taken_over
+from tests.support.payments.workshops import run_once, taken_over
 
 from .helpers import _raised
 

@@ -14,8 +14,8 @@ from django_idempotency.claims.claim import HandlerResult, current_claim
 from django_idempotency.core.errors import InProgress, OutcomeUnknown, StoreUnavailable, TransactionConflict
 from django_idempotency.core.states import Sealing, State
 from django_idempotency.operations import DidNotHappen, MisusedOperation
-from tests.support.backends import on_postgres, on_sqlite
-from tests.support.workshops import break_connection, commits
+from tests.support.databases.backends import on_postgres, on_sqlite
+from tests.support.payments.workshops import break_connection, commits
 
 pytestmark = pytest.mark.wide
 

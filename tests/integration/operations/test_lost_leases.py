@@ -12,9 +12,9 @@ from django_idempotency.core.errors import Held, InProgress, LeaseLost, OutcomeU
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage import store_for
 from django_idempotency.support.display import describe_steps
-from tests.support.backends import on_mariadb, on_postgres
-from tests.support.keys import CREATED
-from tests.support.workshops import taken_over
+from tests.support.databases.backends import on_mariadb, on_postgres
+from tests.support.databases.keys import CREATED
+from tests.support.payments.workshops import taken_over
 
 pytestmark = pytest.mark.wide
 

@@ -14,8 +14,8 @@ from django_idempotency.core.errors import Held, InProgress, KeyReused, Malforme
 from django_idempotency.core.progress import StepKind
 from django_idempotency.core.states import State
 from django_idempotency.operations import CallInTransaction, Declined, MayNotSendAgain
-from tests.support.backends import on_both_stores
-from tests.support.workshops import run_once
+from tests.support.databases.backends import on_both_stores
+from tests.support.payments.workshops import run_once
 
 from .helpers import _raised, held_because, needs_review
 

@@ -34,8 +34,8 @@ from django_idempotency.testing import RetrySafety, recover_operations
 from django_idempotency.transactions.writes import find_written_table
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.view_warnings import LATE_WRITE, LOST_REDIRECT, find_view_warnings
-from tests.support.walkthrough import REPOSITORY, blocks_of, section
+from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section
+from tests.support.sites.view_warnings import LATE_WRITE, LOST_REDIRECT, find_view_warnings
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("any_alias", "committed_on_server", "no_operations")]
 

@@ -16,7 +16,7 @@ from django_idempotency.models import StagedTask
 from django_idempotency.outbox import celery_brokers, queues, sending, stage, staged_tasks, staging
 from django_idempotency.outbox.queues import celery as celery_queue
 from django_idempotency.tasks import IdempotentTask
-from tests.support.card_payments import let_time_pass
+from tests.support.payments.card_payments import let_time_pass
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 

@@ -26,7 +26,7 @@ from django_idempotency.operations import operation
 from django_idempotency.outbox import sending, stage, staged_tasks
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.tasks import IdempotentTask
-from tests.support.card_payments import let_time_pass
+from tests.support.payments.card_payments import let_time_pass
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True)]
 

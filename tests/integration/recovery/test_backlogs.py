@@ -27,8 +27,8 @@ from django_idempotency.signals import RequestOutcome, counted
 from django_idempotency.storage import backlog
 from django_idempotency.storage.ages import SLOT_SCOPE, claims_in_flight
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.backends import SERVER, on_both_stores, on_postgres
-from tests.support.backlogs import copy_claim
+from tests.support.databases.backends import SERVER, on_both_stores, on_postgres
+from tests.support.databases.backlogs import copy_claim
 
 pytestmark = pytest.mark.wide
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from django.db import connections, transaction
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 from .cause_helpers import fail_to_pay, groups
 

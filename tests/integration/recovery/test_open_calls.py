@@ -23,7 +23,7 @@ from django_idempotency.operations import (
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.testing import recover_operations, run_operation
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.checkouts import Checkout
+from tests.support.payments.checkouts import Checkout
 
 
 def failing(workshop, behaviour, **options):

@@ -23,9 +23,9 @@ from django_idempotency.recovery import answer_call
 from django_idempotency.testing import recover_operations
 from django_idempotency.webhooks import webhook_policy
 from tests.integration.admin.action_helpers import decide, now, page_of, staff, told
-from tests.support.checkouts import Checkout
-from tests.support.outside import held, takes_no_keys
-from tests.support.recipes import run_recipe
+from tests.support.payments.checkouts import Checkout
+from tests.support.payments.outside import held, takes_no_keys
+from tests.support.repository.recipes import run_recipe
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import pytest
 
 from django_idempotency import failpoints
 from django_idempotency.recovery import answer_call
-from tests.support.checkouts import Checkout
-from tests.support.forks import run_and_kill
+from tests.support.payments.checkouts import Checkout
+from tests.support.processes.forks import run_and_kill
 
 BEHAVIOURS = ["accept", "decline", *["429", "lose request", "lose answer", "save 500"] * 3]
 POINTS = [*failpoints.OF_AN_OPERATION, *failpoints.OF_A_SWEEPER, "before_seal", "after_seal"]

@@ -23,8 +23,8 @@ from django_idempotency.operations import Happened, Unknown
 from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions, sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
-from tests.support.backends import on_both_stores, on_postgres
-from tests.support.workshops import break_connection, commits, taken_over
+from tests.support.databases.backends import on_both_stores, on_postgres
+from tests.support.payments.workshops import break_connection, commits, taken_over
 
 from .helpers import RETENTION, look_up, needs_review, pause, payment, sent_ago, stale
 

@@ -6,7 +6,7 @@ from django.db import connection
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.retention import chunks
 from django_idempotency.storage import store_for
-from tests.support.records import seal_many
+from tests.support.databases.records import seal_many
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

@@ -26,10 +26,10 @@ from django_idempotency.retention.coverage import is_covered, make_ahead, make_i
 from django_idempotency.retention.intervals import Interval, find_missing, reach_of
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.request import RequestTransactions
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim
-from tests.support.modes import TRANSACTIONAL
-from tests.support.partitions import creating
+from tests.support.databases.keys import CREATED, Keys, new_claim
+from tests.support.databases.partitions import creating
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.crowds import Crowd
 
 pytestmark = pytest.mark.wide
 

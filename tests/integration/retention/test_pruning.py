@@ -17,9 +17,8 @@ from django_idempotency.retention.partitions import list_partitions
 from django_idempotency.retention.pruning import AnotherPruner, PruneOutcome, prune
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.state import transaction_on
-from tests.support.crowds import Crowd
-from tests.support.keys import Keys, new_claim, rival_of
-from tests.support.partitions import (
+from tests.support.databases.keys import Keys, new_claim, rival_of
+from tests.support.databases.partitions import (
     DAY,
     expire_in,
     is_attached,
@@ -30,7 +29,8 @@ from tests.support.partitions import (
     past,
     today,
 )
-from tests.support.waiting import eventually
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 PATIENT = 20.0
 WAIT_FOR_A_LOCK = (

@@ -13,8 +13,8 @@ from django.test.utils import CaptureQueriesContext
 from django_idempotency.retention import pruning
 from django_idempotency.retention.pruning import PruneOutcome, prune
 from django_idempotency.retention.rules import MARGIN
-from tests.support.keys import Keys, new_claim, rival_of
-from tests.support.laboratory import LaboratoryFile, empty
+from tests.support.databases.keys import Keys, new_claim, rival_of
+from tests.support.databases.laboratory import LaboratoryFile, empty
 
 pytestmark = pytest.mark.wide
 

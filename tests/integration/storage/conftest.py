@@ -5,7 +5,7 @@ import pytest
 from django_idempotency.retention.coverage import make_ahead
 from django_idempotency.retention.partitions import read_intervals
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.keys import Keys
+from tests.support.databases.keys import Keys
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from django_idempotency.operations.definitions import Happened
 from django_idempotency.recovery.outside_answers import answer_call
 from django_idempotency.storage import backlog
 from django_idempotency.storage.after_migrate import adapt_after_migrate
-from tests.support.backends import SERVER, on_both_stores
-from tests.support.backlogs import copy_claim
-from tests.support.keys import Keys, new_claim
+from tests.support.databases.backends import SERVER, on_both_stores
+from tests.support.databases.backlogs import copy_claim
+from tests.support.databases.keys import Keys, new_claim
 
 pytestmark = pytest.mark.wide
 

@@ -12,8 +12,8 @@ from django_idempotency.core.states import IdempotencyMode
 from django_idempotency.management.without_migrations import replace_plain_tables
 from django_idempotency.storage import backlog, backlog_indexes
 from django_idempotency.storage.after_migrate import adapt_after_migrate
-from tests.support.backends import on_mariadb
-from tests.support.keys import Keys, new_claim
+from tests.support.databases.backends import on_mariadb
+from tests.support.databases.keys import Keys, new_claim
 
 pytestmark = pytest.mark.wide
 

@@ -10,10 +10,10 @@ from django.db import connections
 from django_idempotency.core.states import RecordedResponse, Sealing, Verdict
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.partitions import DAY, expire_in, make_past, today
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.partitions import DAY, expire_in, make_past, today
+from tests.support.timing.crowds import Crowd
 
 wide = pytest.mark.wide
 DAYS = DAY.total_seconds()

@@ -7,8 +7,8 @@ import pytest
 from django.utils import timezone
 
 from django_idempotency.storage.ages import claims_by_id
-from tests.support.backends import on_both_stores
-from tests.support.keys import new_claim
+from tests.support.databases.backends import on_both_stores
+from tests.support.databases.keys import new_claim
 
 
 @on_both_stores

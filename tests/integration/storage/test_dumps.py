@@ -11,7 +11,7 @@ from django.utils import timezone
 from django_idempotency.core.request_outcomes import RequestOutcome
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.storage.base import NEVER
-from tests.support.records import claim, count, held
+from tests.support.databases.records import claim, count, held
 
 pytestmark = [pytest.mark.wide, pytest.mark.django_db]
 

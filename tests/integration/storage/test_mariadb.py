@@ -29,13 +29,13 @@ from django_idempotency.transactions.connecting import drop_if_broken, own_conne
 from django_idempotency.transactions.errors import is_connection_failure, transient_cause
 from django_idempotency.transactions.request import RequestTransactions
 from django_idempotency.transactions.state import require_same_transaction
-from tests.support.backends import on_mariadb
-from tests.support.crowds import Crowd
-from tests.support.inside_command import run_inside
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.lock_timeouts import count_lock_timeouts
-from tests.support.modes import TRANSACTIONAL
-from tests.support.waiting import eventually
+from tests.support.databases.backends import on_mariadb
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.lock_timeouts import count_lock_timeouts
+from tests.support.processes.inside_command import run_inside
+from tests.support.sites.modes import TRANSACTIONAL
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 pytestmark = [on_mariadb, pytest.mark.mariadb]
 

@@ -13,12 +13,12 @@ from django_idempotency.internals.django.db_savepoints import SentSavepoint
 from django_idempotency.retention.intervals import Interval
 from django_idempotency.retention.partitions import create_partitions
 from django_idempotency.storage.new_connections import PLAIN_CLAIMS
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.partitions import DAY, today
-from tests.support.poolers import pgbouncer
-from tests.support.wire import Wire
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.partitions import DAY, today
+from tests.support.databases.wire import Wire
+from tests.support.processes.poolers import pgbouncer
+from tests.support.timing.crowds import Crowd
 
 wide = pytest.mark.wide
 plain, automatic, both = claim_paths.on("plain"), claim_paths.on("automatic"), claim_paths.on(*claim_paths.PATHS)

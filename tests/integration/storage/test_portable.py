@@ -18,9 +18,9 @@ from django_idempotency.retention import coverage
 from django_idempotency.storage.backlog import list_due
 from django_idempotency.storage.portable import PortableStore
 from django_idempotency.transactions.request import RequestTransactions
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
-from tests.support.laboratory import LaboratoryFile
-from tests.support.modes import TRANSACTIONAL
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.laboratory import LaboratoryFile
+from tests.support.sites.modes import TRANSACTIONAL
 
 
 @pytest.fixture

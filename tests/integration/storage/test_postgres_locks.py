@@ -12,11 +12,11 @@ from django_idempotency.claims import renewal
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.transactions.connecting import own_connection
 from django_idempotency.transactions.errors import sqlstate
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import BEGUN, CREATED, Keys, new_claim, rival_of
-from tests.support.laboratory import doctor
-from tests.support.waiting import eventually
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import BEGUN, CREATED, Keys, new_claim, rival_of
+from tests.support.databases.laboratory import doctor
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.waiting import eventually
 
 from .postgres_helpers import LOCK_NOT_AVAILABLE, PATIENT
 

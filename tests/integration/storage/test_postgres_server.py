@@ -10,9 +10,9 @@ from django.db import DataError, Error, OperationalError, connections
 
 from django_idempotency.core.states import Sealing, Verdict
 from django_idempotency.transactions.connecting import own_connection
-from tests.support import claim_paths
-from tests.support.crowds import Crowd
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases import claim_paths
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.timing.crowds import Crowd
 
 from .postgres_helpers import PATIENT, THREE_DAYS, attach
 

@@ -12,7 +12,7 @@ from django.db.backends.postgresql.base import ServerBindingCursor
 
 from django_idempotency.core.states import Sealing, State, Verdict
 from django_idempotency.transactions.errors import sqlstate
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
 
 from .postgres_helpers import LOCK_NOT_AVAILABLE, THREE_DAYS, attach
 

@@ -8,8 +8,8 @@ import psycopg
 import pytest
 
 from example_project.demo.postgres import PostgresServer
-from tests.support.hot_standby import manage, standby_of
-from tests.support.recipes import find_recipe
+from tests.support.processes.hot_standby import manage, standby_of
+from tests.support.repository.recipes import find_recipe
 
 pytestmark = pytest.mark.thorough
 
@@ -49,7 +49,7 @@ def test_the_check_prints_the_grant_that_a_role_needs_to_wait_for_the_standby(pr
     for name in query(primary, "SELECT oid::regprocedure::text FROM pg_proc WHERE proname = 'pg_logical_emit_message'"):
         query(primary, f"REVOKE EXECUTE ON FUNCTION {name} FROM PUBLIC")
     assert "OutcomeUnknown" in manage(serving, "shell", "-c", CALL % "rights").stderr
-    plain = "from tests.support.claim_paths import taking; taking('plain').start()"
+    plain = "from tests.support.databases.claim_paths import taking; taking('plain').start()"
     assert "OutcomeUnknown" in manage(serving, "shell", "-c", plain + CALL % "rights").stderr
     checked = manage(serving, "check", "--database", "default")
     assert (checked.returncode, "E035" in checked.stderr) == (1, True)

@@ -24,8 +24,8 @@ from django_idempotency.drf import IdempotencyMixin, idempotent
 from django_idempotency.failpoints import arm
 from django_idempotency.http import idempotent_view
 from django_idempotency.retention import coverage
-from tests.support.modes import TRANSACTIONAL
-from tests.support.wire import Wire
+from tests.support.databases.wire import Wire
+from tests.support.sites.modes import TRANSACTIONAL
 
 EFFECT = "auth_group"
 CLAIM_AND_BEGIN = ["BEGIN", "claim", "COMMIT", "limit_silence"]

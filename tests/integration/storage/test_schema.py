@@ -15,8 +15,8 @@ from django_idempotency.core.states import Verdict
 from django_idempotency.migrations._initial import CreateKeyTable
 from django_idempotency.models import IdempotencyKey, OutcomeCount
 from django_idempotency.storage.schema import FUNCTIONS
-from tests.support.keys import Keys, new_claim
-from tests.support.laboratory import LaboratoryFile
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.databases.laboratory import LaboratoryFile
 
 COLUMNS = """
 SELECT attname, format_type(atttypid, atttypmod), attnotnull, pg_get_expr(adbin, adrelid)

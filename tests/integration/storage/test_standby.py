@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from example_project.demo.postgres import PostgresServer
-from tests.support.hot_standby import manage, standby_of
+from tests.support.processes.hot_standby import manage, standby_of
 
 pytestmark = pytest.mark.thorough
 

@@ -14,8 +14,8 @@ from django_idempotency.core.errors import StoreUnavailable
 from django_idempotency.core.states import IdempotencyMode, RecordedResponse, Sealing, State, Verdict
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import store_for
-from tests.support.backends import on_both_stores
-from tests.support.keys import CREATED, new_claim, rival_of
+from tests.support.databases.backends import on_both_stores
+from tests.support.databases.keys import CREATED, new_claim, rival_of
 
 pytestmark = on_both_stores
 

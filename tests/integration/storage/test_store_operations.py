@@ -17,10 +17,10 @@ from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealin
 from django_idempotency.core.values.documents import as_document
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.storage import backlog
-from tests.support.backends import on_both_stores, on_postgres, on_sqlite
-from tests.support.crowds import Crowd
-from tests.support.json_values import json_values
-from tests.support.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.databases.backends import on_both_stores, on_postgres, on_sqlite
+from tests.support.databases.keys import CREATED, Keys, new_claim, rival_of
+from tests.support.sending.json_values import json_values
+from tests.support.timing.crowds import Crowd
 
 pytestmark = pytest.mark.wide
 

@@ -29,7 +29,7 @@ from django_idempotency.core.errors import InProgress, KeyReused, LeaseLost, Sil
 from django_idempotency.functions import once
 from django_idempotency.operations import Declined, operation
 from django_idempotency.tasks import IdempotentTask
-from tests.support.silence import outlast_the_limit
+from tests.support.timing.silence import outlast_the_limit
 
 pytestmark = pytest.mark.wide
 

@@ -20,10 +20,10 @@ from django_idempotency.recovery import sweeping
 from django_idempotency.retention import coverage, removal
 from django_idempotency.schedules import beat_schedule
 from django_idempotency.transactions.connecting import own_connection
-from tests.support.keys import Keys, new_claim
-from tests.support.laboratory import empty
-from tests.support.outside import held, takes_no_keys
-from tests.support.partitions import make_past
+from tests.support.databases.keys import Keys, new_claim
+from tests.support.databases.laboratory import empty
+from tests.support.databases.partitions import make_past
+from tests.support.payments.outside import held, takes_no_keys
 
 
 @pytest.mark.django_db

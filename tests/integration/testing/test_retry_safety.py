@@ -24,8 +24,8 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.testing import APIClient, AsyncClient, Client, NotTriedWarning, RetrySafety
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Charge, Transfer
-from tests.support.laboratory import LaboratoryFile
-from tests.support.outside import takes_keys, takes_no_keys
+from tests.support.databases.laboratory import LaboratoryFile
+from tests.support.payments.outside import takes_keys, takes_no_keys
 
 pytestmark = pytest.mark.wide
 

@@ -28,7 +28,7 @@ from django_idempotency.checks.registered import check_views
 from django_idempotency.core.policy import PolicyError
 from django_idempotency.urls import protect
 from tests.integration.checks.endpoint_helpers import command, listed
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .views import (
     LEFT,

@@ -10,7 +10,7 @@ from django_idempotency.claims import claiming
 @pytest.fixture
 def project(shop, settings, monkeypatch):
     from tests.packages.extras.paying.project import Project
-    from tests.support.bank import Bank
+    from tests.support.payments.bank import Bank
 
     # A second click on a form waits for five seconds, also for a worker that is dead.
     monkeypatch.setattr(claiming, "_POLL_INTERVAL", 1)

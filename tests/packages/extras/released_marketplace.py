@@ -7,7 +7,7 @@ from unittest.mock import patch
 from django.test import override_settings
 
 from django_idempotency.recovery.sweeping import load_operations
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 CHECKOUT = "example_project.marketplace.checkout"
 

@@ -8,7 +8,7 @@ from django.db.models import F
 
 from example_project.storefront.models import Payment, Refund
 from tests.packages.extras.paying.storefront import load, run_task
-from tests.support.walkthrough import REPOSITORY
+from tests.support.repository.walkthrough import REPOSITORY
 
 
 class Store:

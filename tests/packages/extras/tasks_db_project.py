@@ -21,7 +21,7 @@ from django.db.models import F
 from django.db.models.signals import post_save, pre_save
 from django.utils import timezone
 
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import find_recipe, run_recipe
 
 RECORD = "django_idempotency.IdempotencyKey"
 TASK = "django_tasks_database.DBTaskResult"

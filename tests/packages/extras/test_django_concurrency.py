@@ -9,8 +9,8 @@ from django.apps.registry import Apps
 from django.db import connection
 
 from django_idempotency.drf import IdempotencyMixin
-from tests.support.recipes import run_recipe
-from tests.support.versioned import action_that, assert_each_tag_passes_once, prepare_serving
+from tests.support.repository.recipes import run_recipe
+from tests.support.sites.versioned import action_that, assert_each_tag_passes_once, prepare_serving
 
 
 @pytest.fixture(params=[(), (IdempotencyMixin,)], ids=["alone", "keyed"])

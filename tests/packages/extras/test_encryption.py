@@ -23,8 +23,8 @@ from django_idempotency.recovery.sweeping import SweepOutcome, sweep
 from django_idempotency.storage import encryption
 from example_project.demo.postgres import find_binaries
 from tests.integration.admin.action_helpers import PERMISSIONS, SLUGS, decide, page_of, staff, told
-from tests.support.outside import lapse
-from tests.support.recipes import run_recipe
+from tests.support.payments.outside import lapse
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.usefixtures("committed", "no_operations")
 

@@ -9,7 +9,7 @@ from django_idempotency.models import IdempotencyKey
 from tests.acceptance.scenarios.site import Handling, assert_replays, problem, rows
 from tests.acceptance.scenarios.table import answers
 from tests.acceptance.scenarios.ways import viewset
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.usefixtures("committed")
 

@@ -12,7 +12,7 @@ from strawberry.django.views import AsyncGraphQLView, GraphQLView
 from django_idempotency.awaiting import acall
 from django_idempotency.http import idempotent_view
 from tests.acceptance.scenarios.site import effect, rows
-from tests.support.recipes import find_recipe, run_recipe
+from tests.support.repository.recipes import find_recipe, run_recipe
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 

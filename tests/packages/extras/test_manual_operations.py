@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.walkthrough import REPOSITORY, blocks_of
+from tests.support.repository.walkthrough import REPOSITORY, blocks_of
 
 from .paying import MODULES
 

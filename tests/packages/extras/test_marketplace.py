@@ -19,8 +19,8 @@ from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
 from example_project.marketplace.models import Order, Payment, Refund
 from example_project.marketplace.tasks import check_payments
-from tests.support.card_payments import record
-from tests.support.releases import RELEASES, ROOT
+from tests.support.payments.card_payments import record
+from tests.support.repository.releases import RELEASES, ROOT
 
 from .released_marketplace import use_operations_of
 from .stripe_stand_in import error

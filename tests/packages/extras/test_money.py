@@ -13,7 +13,7 @@ from django_idempotency.core.values.codec import as_stored, decode, encode
 from django_idempotency.core.values.registry import UnknownType
 from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
-from tests.support.values import answer_twice
+from tests.support.sending.values import answer_twice
 
 pytestmark = pytest.mark.usefixtures("own_types")
 

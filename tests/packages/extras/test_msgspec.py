@@ -13,7 +13,7 @@ import pytest
 from django_idempotency.core import fast_json
 from django_idempotency.core.canonical import _SMALLEST_FOR_MSGSPEC, canonical_json, canonicalize, parse_exactly
 from django_idempotency.core.fingerprint import Content, FingerprintRules, JsonBody, fingerprint
-from tests.support.json_texts import text_or_none, write_json, write_number
+from tests.support.sending.json_texts import text_or_none, write_json, write_number
 
 NUMBERS = (
     *("0", "-0", "-0.0", "-0.000", "1.50", "100.0", "0.0001", "0.00009", "-0.000001", "0.00000", "1E2", "1e-7", "1e16"),

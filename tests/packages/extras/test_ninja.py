@@ -31,11 +31,11 @@ from tests.acceptance.scenarios.runs import Run, possible
 from tests.acceptance.scenarios.shared_checks import find_keepers_of_an_exception
 from tests.acceptance.scenarios.site import KEY, Handling, assert_replays, effect, problem, records, rows
 from tests.acceptance.scenarios.table import TABLE, answers
-from tests.support.calls import call
-from tests.support.crowds import Crowd
-from tests.support.modes import LEASED
-from tests.support.pauses import Failpoints
-from tests.support.servers import AsgiServer, served
+from tests.support.processes.servers import AsgiServer, served
+from tests.support.sending.calls import call
+from tests.support.sites.modes import LEASED
+from tests.support.timing.crowds import Crowd
+from tests.support.timing.pauses import Failpoints
 
 from .ninja_helpers import ApiKey, add_api, add_payments, new
 from .ninjas import async_operation, operation

@@ -16,7 +16,7 @@ from django_idempotency.scopes import GENERIC, by_user, by_user_or_session
 from tests.acceptance.scenarios.shared_checks import send_slowly_as_stranger
 from tests.acceptance.scenarios.site import Handling, assert_replays, problem, rows
 from tests.acceptance.scenarios.table import answers
-from tests.support.user_models import Member
+from tests.support.sites.user_models import Member
 
 from .ninja_helpers import ApiKey, add_api, add_payments, new
 from .ninjas import operation

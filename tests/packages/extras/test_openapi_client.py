@@ -26,7 +26,7 @@ from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
 from django_idempotency.ninja import idempotent
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = [
     pytest.mark.skipif(sys.version_info < (3, 11), reason="openapi-python-client needs Python 3.11."),

@@ -7,7 +7,7 @@ from drf_spectacular.validation import validate_schema
 from rest_framework.decorators import action
 
 from django_idempotency.drf import IdempotencyMixin, PreconditionMixin
-from tests.support.accounts import routes
+from tests.support.sites.accounts import routes
 
 
 def headers_of(operation):

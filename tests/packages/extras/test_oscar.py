@@ -10,7 +10,7 @@ import sys
 import pytest
 from django.db import connection
 
-from tests.support.recipes import find_recipe
+from tests.support.repository.recipes import find_recipe
 
 BUYERS = ["customer", "guest with a cookie", "guest with a header"]
 

@@ -12,7 +12,7 @@ from django.utils import timezone
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import sending, stage
 from django_idempotency.outbox.queues import django_tasks
-from tests.support.card_payments import let_time_pass
+from tests.support.payments.card_payments import let_time_pass
 
 tasks = pytest.importorskip("django.tasks", reason="django.tasks is new in 6.0")
 

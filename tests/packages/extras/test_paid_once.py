@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 from django.db import connection
 
-from tests.support.commits import delete_everything
+from tests.support.databases.commits import delete_everything
 
 from .paying import MODULES
 from .paying.processors import FAILING_WITH_STAFF

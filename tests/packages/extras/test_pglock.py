@@ -11,7 +11,7 @@ from django.db import connection
 
 from tests.acceptance.scenarios.site import Handling
 from tests.acceptance.scenarios.ways import Reply, every_framework
-from tests.support.advisory_locks import NumberRace, run_together
+from tests.support.databases.advisory_locks import NumberRace, run_together
 
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="speaks PostgreSQL")

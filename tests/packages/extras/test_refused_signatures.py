@@ -18,7 +18,7 @@ from django_idempotency.http import idempotent_view
 from django_idempotency.keys import from_header
 from django_idempotency.notices import noticed
 from django_idempotency.signatures import GitHubSignature, ShopifySignature, StandardWebhooksSignature, StripeSignature
-from tests.support.receivers import handle, route, signed_policy
+from tests.support.sites.receivers import handle, route, signed_policy
 
 pytestmark = [pytest.mark.full, pytest.mark.django_db]
 

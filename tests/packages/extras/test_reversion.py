@@ -4,7 +4,7 @@ import json
 import subprocess
 import sys
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 
 def run_with(middleware):

@@ -18,7 +18,7 @@ from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.stripe import Stripe, lookups
 from django_idempotency.stripe.events import find_answering_event
 from django_idempotency.testing import recover_operations, run_operation
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .stripe_stand_in import THIN_EVENT, error
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of, section
+from tests.support.repository.walkthrough import REPOSITORY, Walkthrough, blocks_of, section
 
 from .checkout_stand_in import CheckoutStandIn
 

@@ -18,7 +18,7 @@ from django_idempotency.signatures import StripeSignature
 from django_idempotency.storage.ages import claims_in_flight, needs_review
 from django_idempotency.testing.operations import let_time_pass
 from example_project.marketplace.models import Payment, Refund
-from tests.support.servers import served
+from tests.support.processes.servers import served
 
 from .stripe_export import reconcile
 from .stripe_stand_in import THIN_EVENT, error

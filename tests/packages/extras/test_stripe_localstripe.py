@@ -17,7 +17,7 @@ from django.db.models import F
 from django.test import Client
 
 from example_project.storefront.models import Invoice, Order, Payment, Refund
-from tests.support.localstripe import serve_localstripe
+from tests.support.processes.localstripe import serve_localstripe
 
 from .bookshop_helpers import SECRET
 from .paying.storefront import load

@@ -9,7 +9,7 @@ from django_idempotency.operations import Happened
 from django_idempotency.recovery import answer_call
 from django_idempotency.testing import recover_operations
 from example_project.marketplace.models import Order
-from tests.support.card_payments import record
+from tests.support.payments.card_payments import record
 
 from .stripe_stand_in import error
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.walkthrough import REPOSITORY, Walkthrough, blocks_of
+from tests.support.repository.walkthrough import REPOSITORY, Walkthrough, blocks_of
 
 from .checkout_stand_in import CheckoutStandIn
 

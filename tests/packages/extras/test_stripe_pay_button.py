@@ -15,7 +15,7 @@ from django_idempotency.testing import recover_operations
 from django_idempotency.testing.operations import let_time_pass
 from django_idempotency.testing.sending import send_in_threads
 from example_project.storefront.models import Order, Payment, Refund
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 from .paying.storefront import load
 from .storefront_helpers import Store, list_refunds

@@ -13,8 +13,8 @@ from django_idempotency import functions
 from django_idempotency.recovery.sweeping import load_operations
 from django_idempotency.testing import recover_operations
 from example_project.storefront.models import Invoice, Order, Payment
-from tests.support.releases import RELEASES, ROOT
-from tests.support.walkthrough import blocks_of
+from tests.support.repository.releases import RELEASES, ROOT
+from tests.support.repository.walkthrough import blocks_of
 
 from .paying.storefront import load, run_task
 from .storefront_helpers import list_refunds

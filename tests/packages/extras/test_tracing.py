@@ -10,7 +10,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from django_idempotency.core.errors import OutcomeUnknown
 from django_idempotency.http import idempotent_view
 from django_idempotency.models import IdempotencyKey
-from tests.support.orders import by_order, sweep_now
+from tests.support.payments.orders import by_order, sweep_now
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("no_operations")]
 

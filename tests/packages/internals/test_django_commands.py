@@ -1,5 +1,5 @@
 from django_idempotency.internals.django.commands import find_running_commands
-from tests.support.inside_command import run_inside
+from tests.support.processes.inside_command import run_inside
 
 
 def test_the_running_commands_are_found_innermost_first_with_their_options():

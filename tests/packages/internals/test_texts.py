@@ -9,7 +9,7 @@ from django.urls import path
 from django.utils.translation import override
 
 from django_idempotency.internals.django.texts import VerbatimParser, path_without_language, sql_of
-from tests.support.multipart import multipart
+from tests.support.sending.multipart import multipart
 
 urlpatterns = [*i18n_patterns(path("cart", HttpResponse)), path("fr/tax", HttpResponse)]
 

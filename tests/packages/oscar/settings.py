@@ -5,7 +5,7 @@ import oscar
 from oscar.defaults import *  # noqa: F403
 
 from example_project.demo.postgres import database_url
-from tests.support.recipes import find_recipe
+from tests.support.repository.recipes import find_recipe
 
 ALLOWED_HOSTS = ["testserver"]
 DATABASES = {"default": environ.Env.db_url_config(database_url())}

@@ -36,7 +36,7 @@ from oscar.apps.partner.models import Partner
 
 from django_idempotency.models import IdempotencyKey, StagedTask
 from django_idempotency.testing.sending import send_in_workers
-from tests.support.recipes import find_recipe
+from tests.support.repository.recipes import find_recipe
 
 GUIDE = "existing-checkout.md"
 PREVIEW = "/checkout/preview/"

@@ -19,8 +19,8 @@ from stripe import StripeClient
 
 from django_idempotency.models import StagedTask
 from tests.packages.extras.stripe_stand_in import error
-from tests.support.localstripe import serve_localstripe
-from tests.support.recipes import find_recipe
+from tests.support.processes.localstripe import serve_localstripe
+from tests.support.repository.recipes import find_recipe
 
 from .shop import (
     GUIDE,

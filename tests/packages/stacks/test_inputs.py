@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.support.releases import RELEASES, ROOT, export
+from tests.support.repository.releases import RELEASES, ROOT, export
 
 SETTINGS = "tests.packages.stacks.inputs.settings"
 

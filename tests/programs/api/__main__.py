@@ -5,7 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.programs.api.comparison import describe, find_breaks
-from tests.support.releases import FORMATS, RELEASES, ROOT, export
+from tests.support.repository.releases import FORMATS, RELEASES, ROOT, export
 
 
 def compare_with(commit: str) -> None:

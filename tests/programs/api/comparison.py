@@ -6,7 +6,7 @@ import sys
 
 import griffe
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 
 def describe(project, docs):

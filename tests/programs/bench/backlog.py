@@ -10,7 +10,7 @@ from statistics import median
 
 from django.db import connection
 
-from tests.support.releases import RELEASES, ROOT
+from tests.support.repository.releases import RELEASES, ROOT
 
 from . import database, worker
 from .cases import COLD, WARM

@@ -58,7 +58,7 @@ def _leave_unanswered(*, pause):
 
 
 def fill(number):
-    from tests.support.backlogs import copy_claim
+    from tests.support.databases.backlogs import copy_claim
 
     logging.disable(logging.ERROR)  # Each payment that is held would log one.
     copy_claim("default", *_leave_unanswered(pause=HOUR), number - 1)

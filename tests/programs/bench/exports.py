@@ -12,7 +12,7 @@ from tempfile import NamedTemporaryFile
 
 from django.core.management import CommandError, call_command
 
-from tests.support.exports import make_stripe_export
+from tests.support.payments.exports import make_stripe_export
 
 from .command import run
 from .report import table

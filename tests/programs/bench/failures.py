@@ -20,7 +20,7 @@ from uuid import uuid4
 from django.utils.text import slugify
 
 from example_project.demo.serving import ApiServer
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 from .command import run
 from .peers import INSTALLED

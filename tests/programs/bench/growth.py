@@ -14,7 +14,7 @@ from statistics import median
 
 from django.db import connection
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 from . import worker
 from .command import run

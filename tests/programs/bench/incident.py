@@ -19,8 +19,8 @@ from .screens import LIST, _database, _of_database
 
 def fill(number):
     """Return one of so many payments that wait for a bank."""
-    from tests.support.backlogs import copy_claim
-    from tests.support.incidents import leave_waiting, record_backlog
+    from tests.support.databases.backlogs import copy_claim
+    from tests.support.payments.incidents import leave_waiting, record_backlog
 
     logging.disable(logging.ERROR)
     key = leave_waiting(1, sweeps=2)

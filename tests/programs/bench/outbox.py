@@ -68,7 +68,7 @@ def measure(broker, number):
 
 
 def report(options):
-    from tests.support.brokers import broker_of
+    from tests.support.processes.brokers import broker_of
 
     rows = []
     for name, kind, number in (("Redis", "redis", options.redis), ("RabbitMQ", "amqp", options.rabbitmq)):

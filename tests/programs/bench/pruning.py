@@ -110,7 +110,7 @@ def _fill(days: int, rows: int) -> str:
     from django_idempotency.retention import partitions
     from django_idempotency.retention.intervals import Interval
     from django_idempotency.transactions.connecting import own_connection
-    from tests.support.partitions import creating
+    from tests.support.databases.partitions import creating
 
     upper = datetime.now(timezone.utc).replace(hour=0, minute=0, second=0, microsecond=0) - days * DAY
     interval = Interval(upper - DAY, upper)

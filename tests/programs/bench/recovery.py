@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.programs.outage.shop import open_shop
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 from .command import run
 from .database import direct_url

@@ -14,8 +14,8 @@ from tempfile import TemporaryDirectory
 
 from django.db import connection
 
-from tests.support import small_project
-from tests.support.releases import ROOT, export
+from tests.support.repository.releases import ROOT, export
+from tests.support.sites import small_project
 
 from .command import run
 from .peers import INSTALLED

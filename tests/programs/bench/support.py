@@ -78,7 +78,7 @@ def _fill(customer: Any, rows: int) -> list[Any]:
     """Return the customer's two payments of ten hours ago, and the one of a moment ago."""
     from django.db import connection
 
-    from tests.support.busy_day import DAY, BusyDay
+    from tests.support.databases.busy_day import DAY, BusyDay
 
     with connection.cursor() as cursor:
         cursor.execute("TRUNCATE idempotency_key")
@@ -91,7 +91,7 @@ def _fill(customer: Any, rows: int) -> list[Any]:
 
 
 def _pay(customer: Any, when: datetime) -> Any:
-    from tests.support.records import PAY, claim
+    from tests.support.databases.records import PAY, claim
 
     return claim(
         scope=f"auth.user:{customer.pk} {PAY}", key=str(uuid4()), state="sealed", lease_expires_at=None,

@@ -17,7 +17,7 @@ from typing import TypeVar, cast
 
 from django.db import connection
 
-from tests.support.releases import ROOT, export
+from tests.support.repository.releases import ROOT, export
 
 from . import database
 from .peers import MSGSPEC
@@ -88,7 +88,7 @@ def with_msgspec(like: Worker) -> Iterator[Worker | None]:
 @contextmanager
 def behind_pgbouncer(like: Worker) -> Iterator[Worker]:
     """A new worker of the same version and database, which connects through PgBouncer in transaction mode."""
-    from tests.support.poolers import pgbouncer  # It needs pytest, which the other rows do not.
+    from tests.support.processes.poolers import pgbouncer  # It needs pytest, which the other rows do not.
 
     with (
         TemporaryDirectory() as folder,

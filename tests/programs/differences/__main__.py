@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from example_project.demo.postgres import PostgresServer
-from tests.support.releases import RELEASES, ROOT, export
+from tests.support.repository.releases import RELEASES, ROOT, export
 
 from .corrected import CORRECTED, Difference
 from .programs import DEFAULT_SEEDS, generate

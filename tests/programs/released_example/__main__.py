@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.support.releases import LATEST_RELEASE, ROOT, export
+from tests.support.repository.releases import LATEST_RELEASE, ROOT, export
 
 from .may_fail import MAY_FAIL
 from .verdict import Run, judge, read_run

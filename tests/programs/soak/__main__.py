@@ -14,7 +14,7 @@ from collections import Counter
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from tests.support.releases import LATEST_RELEASE
+from tests.support.repository.releases import LATEST_RELEASE
 
 from .cluster import PROGRAMS, Cluster
 from .deployment import Deployment

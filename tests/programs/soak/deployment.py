@@ -3,7 +3,7 @@
 import shutil
 import sys
 
-from tests.support.releases import LATEST_RELEASE, ROOT, export
+from tests.support.repository.releases import LATEST_RELEASE, ROOT, export
 
 from .processes import ask
 

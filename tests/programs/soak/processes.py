@@ -10,7 +10,7 @@ import subprocess
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
 
-from tests.support.waiting import eventually
+from tests.support.timing.waiting import eventually
 
 PATH = f"{os.environ['PATH']}:/usr/sbin"
 PATIENCE = 180

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 
-from tests.support.releases import FORMATS, LATEST_RELEASE, RELEASES, ROOT, export
-from tests.support.vendors import is_mysql
+from tests.support.databases.vendors import is_mysql
+from tests.support.repository.releases import FORMATS, LATEST_RELEASE, RELEASES, ROOT, export
 
 from . import cases
 from .workers import running, scratch_database

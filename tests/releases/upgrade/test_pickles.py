@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.releases import FORMATS
+from tests.support.repository.releases import FORMATS
 
 pytestmark = pytest.mark.wide
 

@@ -13,7 +13,7 @@ import pytest
 from django.db import connection
 
 from django_idempotency.core.errors import StoreUnavailable
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 from . import cases
 from .workers import running, scratch_database

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 from .workers import scratch_database
 

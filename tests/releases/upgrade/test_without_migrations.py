@@ -3,7 +3,7 @@
 import pytest
 from django.db import connection
 
-from tests.support.releases import ROOT
+from tests.support.repository.releases import ROOT
 
 from . import cases
 from .workers import running, scratch_database

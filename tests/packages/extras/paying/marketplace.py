@@ -12,7 +12,7 @@ from django_idempotency.stripe.outcomes import KEY
 from example_project.marketplace.models import Order, Payment, Refund
 from example_project.marketplace.tasks import check_payments
 from tests.packages.extras.released_marketplace import CHECKOUT, declare_operations_of
-from tests.support.releases import RELEASES
+from tests.support.repository.releases import RELEASES
 
 from . import banks
 from .customer import Customer

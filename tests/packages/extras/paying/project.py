@@ -11,8 +11,8 @@ from django.urls import include, path
 from django_idempotency import functions
 from django_idempotency.stripe import Stripe
 from example_project.marketplace.models import Order
-from tests.support.releases import RELEASES
-from tests.support.walkthrough import REPOSITORY, blocks_of
+from tests.support.repository.releases import RELEASES
+from tests.support.repository.walkthrough import REPOSITORY, blocks_of
 
 
 class Project:

@@ -27,7 +27,7 @@ from django_idempotency.recovery import answer_call
 from django_idempotency.recovery.decisions import sweep_by_person
 from django_idempotency.storage import store_for
 from django_idempotency.testing.operations import let_time_pass
-from tests.support.releases import FORMATS, ROOT, export
+from tests.support.repository.releases import FORMATS, ROOT, export
 
 from .models import Domain, Tenant
 from .shop import app

@@ -30,7 +30,7 @@ from rest_framework_api_key.permissions import HasAPIKey
 from django_idempotency import FingerprintRules, IdempotencyMode, IdempotencyPolicy, scopes
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.notices import forget_warnings
-from tests.support.recipes import run_recipe
+from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

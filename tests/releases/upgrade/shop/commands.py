@@ -121,7 +121,7 @@ def post(key, path, body, content_type, pause_in="", if_match=None):
 
 def post_on(claim_path, **request):
     """Only for today's code."""
-    with import_module("tests.support.claim_paths").taking(claim_path):
+    with import_module("tests.support.databases.claim_paths").taking(claim_path):
         return post(**request)
 
 

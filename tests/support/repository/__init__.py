@@ -1,0 +1,1 @@
+"""The repository itself as tests read it: its releases, the code in its documentation, and its tiers."""

@@ -1,0 +1,47 @@
+"""The released commits, taken from git."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+
+# Oldest first. Programs that were written against any of them must keep working.
+RELEASES = {
+    "0.1.0": "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
+    "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
+    "0.3.0": "6568860e77193f0d6f6d1dc08038a52d6f726518",
+    "0.4.0": "c190d5583d631756bead94a7472c3748d0dae978",
+    "0.5.0": "39ea996f69d178b752a97fda50aa05604686a0a3",
+    "0.6.0": "eac8c6027cd59577aa127624bd9590cbca9b3dee",
+    "0.7.0": "8b3a0235399376d221bdfe5b2646a4087b728a53",
+    "0.8.0": "684372d42b3e6529e33bfa8d59d28f2a143f4480",
+}
+LATEST_RELEASE = list(RELEASES.values())[-1]
+
+# For each format of the stored data, a commit that writes it. Several releases may share a format.
+# The records of each must open. Workers run beside today's only if they are of a release, and always of the latest.
+FORMATS = {
+    1: "8fb5c2683d3ecaaef25f78e8c7f5fbe6391d18ea",
+    2: RELEASES["0.1.0"],
+    3: RELEASES["0.2.0"],
+    4: RELEASES["0.3.0"],
+    5: RELEASES["0.4.0"],
+    6: RELEASES["0.5.0"],
+    7: "e78c7191984999433ce4ad11d44a5988a4ac032a",
+}
+
+
+def export(commit: str, folder: Path) -> Path:
+    """Write the files of the commit into the folder, and return the folder."""
+    if not shutil.which("git"):
+        raise RuntimeError(f"The release {commit} is taken from git, which is not installed.")
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        raise RuntimeError(
+            f"git cannot export the release {commit}: {archive.stderr.decode().strip()}\n"
+            "This needs a clone with its history. In a shallow clone, run `git fetch --unshallow`."
+        )
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive.stdout, check=True)
+    return folder

@@ -1,0 +1,1 @@
+"""Ways to send a request, and bodies and values to send."""

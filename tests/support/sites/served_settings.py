@@ -1,0 +1,17 @@
+"""Settings of the servers that tests start: the example's, with a route for each mode."""
+
+from datetime import timedelta
+
+from example_project.settings import *  # noqa: F403
+from example_project.settings import IDEMPOTENCY, env
+from tests.support.databases import claim_paths
+
+IDEMPOTENCY = IDEMPOTENCY | {
+    # A server writes its last counts when it ends, among the rows of the next test.
+    "COUNTS": env.bool("IDEMPOTENCY_COUNTS", default=False),
+    "RENEWAL_CAP": timedelta(seconds=env.float("IDEMPOTENCY_RENEWAL_CAP", default=900)),
+    "STALE_AFTER": timedelta(seconds=env.float("IDEMPOTENCY_STALE_AFTER", default=20)),
+}
+ROOT_URLCONF = env.str("ROOT_URLCONF", default="tests.support.sites.charges_urls")
+
+claim_paths.choose_in_server()
