@@ -16,7 +16,7 @@ from tests.support.payments.exports import make_stripe_export
 
 from .command import run
 from .report import table
-from .screens import _database
+from .screens import example_database
 
 
 def report(options):
@@ -40,4 +40,4 @@ def report(options):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.exports", description=__doc__)
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of the export")
-    run(parser, report, durable=False, settings="example_project.settings", within=_database)
+    run(parser, report, durable=False, settings="example_project.settings", within=example_database)

@@ -14,7 +14,7 @@ from django.db import connection
 
 from .command import run
 from .report import table
-from .screens import LIST, _database, _of_database
+from .screens import LIST, _of_database, example_database
 
 
 def fill(number):
@@ -121,4 +121,4 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.programs.bench.incident", description=__doc__)
     parser.add_argument("--keys", type=int, default=240_000, help="unfinished keys")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, of which the median counts")
-    run(parser, report, durable=False, settings="example_project.settings", within=_database)
+    run(parser, report, durable=False, settings="example_project.settings", within=example_database)
