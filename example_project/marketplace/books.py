@@ -11,7 +11,7 @@ from django.db.models.functions import Now
 from django_idempotency.outbox import stage
 
 from .models import Order, Payment, Refund
-from .tasks import send_receipt
+from .receipts import send_receipt
 
 logger = logging.getLogger(__name__)
 

@@ -1,31 +1,13 @@
-from __future__ import annotations
+"""The tasks of the marketplace. Celery's workers find them in this module."""
 
-from datetime import timedelta
+from __future__ import annotations
 
 from celery import shared_task
 from django.conf import settings
-from django.core.mail import send_mail
 
-from django_idempotency.functions import once
-from django_idempotency.tasks import IdempotentTask
+from .receipts import send_receipt
 
-from ..payments.money import format_money
-from .models import Payment
-
-
-@shared_task(
-    base=IdempotentTask,
-    name="marketplace.receipt",
-    autoretry_for=(Exception,),
-    give_up_after=timedelta(hours=12),
-    resend_after=timedelta(minutes=5),
-)
-@once(key="{staged_id}")
-def send_receipt(payment: str, staged_id: str) -> None:
-    """Email a receipt. ``stage`` adds ``staged_id``, which stays the same if the task is delivered twice."""
-    row = Payment.objects.get(pk=payment)
-    text = f"We have received {format_money(row.amount, 'EUR')}."
-    send_mail(f"Receipt for {payment}", text, None, [row.owner.email])
+__all__ = ["check_payments", "send_receipt"]
 
 
 @shared_task(name="marketplace.check_payments")
