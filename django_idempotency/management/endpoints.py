@@ -75,9 +75,11 @@ def _lines(endpoints: Sequence[Endpoint]) -> Iterator[str]:
         if group:
             yield f"{title}:"
             width = max(len(each.url) for each in group)
-            yield from (f"  {each.method:<7}{each.url:<{width}}  {_describe(each)}" for each in group)
+            for each in group:
+                yield f"  {each.method:<7}{each.url:<{width}}  {_describe(each)}"
     yield f"{len(missing)} of {number_of(len(missing) + len(protected), 'endpoint')} not protected."
-    if exempt := len(endpoints) - len(missing) - len(protected) - len(excluded):
+    exempt = len(endpoints) - len(missing) - len(protected) - len(excluded)
+    if exempt:
         yield f"{exempt} more need no protection: IDEMPOTENCY['UNPROTECTED'] names them."
     if current().OBSERVE_ONLY:
         yield "IDEMPOTENCY['OBSERVE_ONLY'] is on, so nothing is protected yet."

@@ -10,6 +10,7 @@ import logging
 from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from django.core.management.base import CommandError
 from django.db import connections
@@ -71,15 +72,14 @@ def run(output: Output, options: Options) -> None:
             logger.warning("The answers of %d records of one scope on %r are forgotten.", report.forgotten, alias)
 
     found = reports.report_each(options, ForgetReport, forget, forbidden=_FORBIDDEN)
-    lines = (f"{report.database}: {line}" for report in found for line in _describe(report, dry_run))
+    lines = reports.describe_each(found, partial(_describe, dry_run=dry_run))
     output.print_reports(found, lines, dry_run=dry_run)
     reports.raise_errors(found)
     has_found_keys = any(report.forgotten or report.in_flight for report in found)
     if similar and scope not in similar and not has_found_keys:
         # Only named: it may be another caller, and nothing brings an answer back.
-        raise CommandError(
-            f"No record has the scope {scope!r}. Did you mean {' or '.join(map(repr, sorted(similar)))}?"
-        )
+        suggestions = " or ".join(map(repr, sorted(similar)))
+        raise CommandError(f"No record has the scope {scope!r}. Did you mean {suggestions}?")
 
 
 def _find_similar(alias: str, scope: str) -> Iterator[str]:
@@ -87,11 +87,12 @@ def _find_similar(alias: str, scope: str) -> Iterator[str]:
     typed = scope.strip()
     caller = escape_principal(typed.removesuffix("/*"))
     alike = Q(scope__iexact=typed) | Q(scope__istartswith=f"{caller} ") | Q(scope__icontains=f".{caller} ")
+    alike |= Q(scope__istartswith=f"{caller}/")
     for keys in (claims_in_flight(alias), *chunks.split(connections[alias])):
         if keys.filter(of_scope(scope)).exists():
             yield scope
             return
-        scopes = keys.filter(alike | Q(scope__istartswith=f"{caller}/")).order_by().values_list("scope", flat=True)
+        scopes = keys.filter(alike).order_by().values_list("scope", flat=True)
         for stored in scopes[:_MOST_SIMILAR]:
             if stored.lower() == typed.lower():
                 yield stored

@@ -9,6 +9,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from django.db import connections
@@ -27,8 +28,10 @@ class PartitionsReport(reports.DatabaseReport):
     note: str | None = None
 
     def document(self) -> dict[str, Any]:
-        made = [reports.bounds(each) for each in self.made.intervals] if self.made else []
-        return vars(self) | {"made": made, "reaches": self.made and self.made.until.isoformat()}
+        if self.made is None:
+            return vars(self) | {"made": [], "reaches": None}
+        made = [reports.bounds(each) for each in self.made.intervals]
+        return vars(self) | {"made": made, "reaches": self.made.until.isoformat()}
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -48,7 +51,7 @@ def run(output: Output, options: Options) -> None:
             report.note = f"nothing to do: {connections[alias].vendor} keeps all keys in one table"
 
     found = reports.report_each(options, PartitionsReport, make, forbidden=_FORBIDDEN)
-    lines = (f"{report.database}: {line}" for report in found for line in _describe(report, dry_run))
+    lines = reports.describe_each(found, partial(_describe, dry_run=dry_run))
     output.print_reports(found, lines, dry_run=dry_run)
     reports.raise_errors(found)
 
@@ -57,7 +60,8 @@ def _describe(report: PartitionsReport, dry_run: bool) -> Iterator[str]:
     if report.made is None:
         yield report.note or "failed"
         return
+    verb = "would make" if dry_run else "made"
     for interval in report.made.intervals:
-        yield f"{'would make' if dry_run else 'made'} {format_utc(interval.lower)} to {format_utc(interval.upper)}"
+        yield f"{verb} {format_utc(interval.lower)} to {format_utc(interval.upper)}"
     reach = "would reach" if dry_run and report.made.intervals else "reach"
     yield f"partitions {reach} until {format_utc(report.made.until)}"

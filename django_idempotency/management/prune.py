@@ -29,8 +29,11 @@ class PruneReport(reports.DatabaseReport):
     """The ends of partitions whose time is not over. They are only counted."""
     note: str | None = None
 
+    def count_partitions(self) -> Counter[PruneOutcome]:
+        return Counter(each.outcome for each in self.pruned if each.partition)
+
     def document(self) -> dict[str, Any]:
-        partitions = Counter(each.outcome for each in self.pruned if each.partition)
+        partitions = self.count_partitions()
         rows = {each.outcome: each.rows for each in self.pruned if not each.partition}
         return {
             "database": self.database,
@@ -73,16 +76,20 @@ def run(output: Output, options: Options) -> None:
     found = reports.report_each(options, PruneReport, prune_one, forbidden=_FORBIDDEN)
     output.print_reports(found, map(_summarize, found), dry_run=options["dry_run"])
     reports.raise_errors(found)
-    results = (pruned for report in found for pruned in report.pruned)
-    if names := [pruned.name for pruned in results if pruned.outcome is PruneOutcome.NEEDS_REVIEW]:
+    names = []
+    for report in found:
+        names += [each.name for each in report.pruned if each.outcome is PruneOutcome.NEEDS_REVIEW]
+    if names:
         raise CommandError(f"Needs review: {', '.join(names)}.", returncode=reports.NEEDS_ATTENTION)
 
 
 def _describe(alias: str, pruned: PruneResult) -> str:
     until = f" to {format_utc(pruned.interval.upper)}" if pruned.interval else ""
     facts = [_in_words(pruned.outcome)]
-    if pruned.rows:
-        facts.append(f"about {number_of(pruned.rows, 'record')}" if pruned.partition else number_of(pruned.rows, "row"))
+    if pruned.rows and pruned.partition:
+        facts.append(f"about {number_of(pruned.rows, 'record')}")
+    elif pruned.rows:
+        facts.append(number_of(pruned.rows, "row"))
     if pruned.size:
         facts.append(_format_size(pruned.size))
     reason = f": {pruned.reason}" if pruned.reason else ""
@@ -102,15 +109,13 @@ def _document(alias: str, pruned: PruneResult) -> dict[str, Any]:
 
 
 def _summarize(report: PruneReport) -> str:
-    partitions = Counter(each.outcome for each in report.pruned if each.partition)
+    partitions = report.count_partitions()
     facts = [f"{partitions[outcome]} {_in_words(outcome)}" for outcome in PruneOutcome if partitions[outcome]]
-    facts += [
-        f"{number_of(each.rows, 'row')} {_in_words(each.outcome)}" for each in report.pruned if not each.partition
-    ]
+    deletions = [each for each in report.pruned if not each.partition]
+    facts += [f"{number_of(each.rows, 'row')} {_in_words(each.outcome)}" for each in deletions]
     if report.in_use:
-        facts.append(
-            f"{number_of(len(report.in_use), 'partition')} in use, the first until {format_utc(min(report.in_use))}"
-        )
+        first_end = format_utc(min(report.in_use))
+        facts.append(f"{number_of(len(report.in_use), 'partition')} in use, the first until {first_end}")
     if report.note:
         facts.append(report.note)
     if report.error:

@@ -28,14 +28,8 @@ from .exports import comparing
 from .reports import Options, Output
 
 _SPAN = re.compile(r"(\d{1,5})([mhd])")
-_UNITS = {"m": "minutes", "h": "hours", "d": "days"}
-
-
-class _Default(int):
-    """Tells the default of an option from the same number on the command line."""
-
-
-_DEFAULT_LIMIT = _Default(20)
+_UNITS = {"m": timedelta(minutes=1), "h": timedelta(hours=1), "d": timedelta(days=1)}
+_DEFAULT_LIMIT = reports.Default(20)
 
 
 @dataclass
@@ -43,19 +37,19 @@ class ReconcileReport(reports.DatabaseReport):
     found: list[Duplicates] = field(default_factory=list)
 
     def document(self) -> dict[str, Any]:
-        reconciliations = [
-            {
-                "model": each.of.options.label,
-                "fields": each.of.fields,
-                "window": each.of.window.total_seconds(),
-                "duplicates": each.count,
-                "first": [
-                    vars(row) | {"at": row.at.isoformat(), "apart": row.apart.total_seconds()} for row in each.first
-                ],
-            }
-            for each in self.found
-        ]
+        reconciliations = [_document(each) for each in self.found]
         return {"database": self.database, "reconciliations": reconciliations, "error": self.error}
+
+
+def _document(found: Duplicates) -> dict[str, Any]:
+    first = [vars(row) | {"at": row.at.isoformat(), "apart": row.apart.total_seconds()} for row in found.first]
+    return {
+        "model": found.of.options.label,
+        "fields": found.of.fields,
+        "window": found.of.window.total_seconds(),
+        "duplicates": found.count,
+        "first": first,
+    }
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -78,8 +72,10 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def _moment(text: str) -> datetime:
-    if span := _SPAN.fullmatch(text):
-        return timezone.now() - timedelta(**{_UNITS[span[2]]: int(span[1])})
+    span = _SPAN.fullmatch(text)
+    if span:
+        number, unit = span.groups()
+        return timezone.now() - int(number) * _UNITS[unit]
     try:
         day = parse_date(text)
         moment = datetime.combine(day, datetime.min.time()) if day else parse_datetime(text)
@@ -126,27 +122,36 @@ def _list_duplicates(output: Output, options: Options) -> None:
                 report.found.append(reconciling.find(report.database, each, since=since, limit=limit))
 
     compared = reports.report_each(options, ReconcileReport, compare)
-    lines = (line for report in compared for line in _describe(report, since))
-    output.print_reports(compared, lines, since=since.isoformat())
+    output.print_reports(compared, _describe(compared, since), since=since.isoformat())
     reports.raise_errors(compared)
-    found = [duplicates for report in compared for duplicates in report.found]
-    if total := sum(duplicates.count for duplicates in found):
+    found = []
+    for report in compared:
+        found += report.found
+    total = sum(duplicates.count for duplicates in found)
+    if total:
         raise CommandError(f"Done twice: {total}.", returncode=reports.NEEDS_ATTENTION)
-    missed = [each.label for each in declared if each not in [duplicates.of for duplicates in found]]
+    searched = [duplicates.of for duplicates in found]
+    missed = [each.label for each in declared if each not in searched]
     if missed and not (found and options["databases"]):
         raise CommandError(f"Not compared, because they are on a database without keys: {', '.join(missed)}.")
 
 
-def _describe(report: ReconcileReport, since: datetime) -> Iterator[str]:
-    for found in report.found:
-        number = number_of(found.count, "duplicate") if found.count else "no duplicates"
-        window = spell_duration(found.of.window)
-        yield f"{report.database}: {found.of.label} within {window}: {number} since {since:%Y-%m-%d %H:%M}"
-        for each in found.first:
-            values = ", ".join(f"{name}={visible(str(value))}" for name, value in each.values.items())
-            rows = visible(f"{each.pk} repeats {each.earlier}")
-            yield f"  {rows} after {in_words(each.apart)}: {values}"
-        if more := found.count - len(found.first):
-            yield f"  and {more} more"
-    if report.error:
-        yield f"{report.database}: failed"
+def _describe(compared: list[ReconcileReport], since: datetime) -> Iterator[str]:
+    for report in compared:
+        for found in report.found:
+            yield from _describe_duplicates(report.database, found, since)
+        if report.error:
+            yield f"{report.database}: failed"
+
+
+def _describe_duplicates(alias: str, found: Duplicates, since: datetime) -> Iterator[str]:
+    number = number_of(found.count, "duplicate") if found.count else "no duplicates"
+    window = spell_duration(found.of.window)
+    yield f"{alias}: {found.of.label} within {window}: {number} since {since:%Y-%m-%d %H:%M}"
+    for each in found.first:
+        values = ", ".join(f"{name}={visible(str(value))}" for name, value in each.values.items())
+        rows = visible(f"{each.pk} repeats {each.earlier}")
+        yield f"  {rows} after {in_words(each.apart)}: {values}"
+    more = found.count - len(found.first)
+    if more:
+        yield f"  and {more} more"

@@ -71,12 +71,15 @@ def run(output: Output, options: Options) -> None:
         "would_release": refusal is None and dry_run,
         "refusal": refusal,
     }
-    released = f"{alias}: {record.pk} {'would be' if dry_run else 'is'} released: {visible(record.scope)}"
-    with translation.override(None):
-        lines = [released, str(ROWS_STAY)] if record.operation else [released]
-    output.print(lines if refusal is None else [], document)
     if refusal is not None:
+        output.print([], document)
         raise CommandError(f"{alias}: {record.pk} is not released. {_explain(refusal, record)}")
+    verb = "would be" if dry_run else "is"
+    lines = [f"{alias}: {record.pk} {verb} released: {visible(record.scope)}"]
+    if record.operation:
+        with translation.override(None):
+            lines.append(str(ROWS_STAY))
+    output.print(lines, document)
 
 
 def _find(output: Output, options: Options) -> tuple[str, Any]:
@@ -98,7 +101,9 @@ def _find(output: Output, options: Options) -> tuple[str, Any]:
 
     searched = reports.report_each(options, ShowReport, find)
     reports.raise_errors(searched)
-    found = [(report.database, record) for report in searched for record in report.records]
+    found = []
+    for report in searched:
+        found += [(report.database, record) for record in report.records]
     if not found:
         raise CommandError(
             "No claim is in flight under this key: it is free, or it has its answer. "

@@ -57,11 +57,17 @@ Report = TypeVar("Report", bound=DatabaseReport)
 Item = TypeVar("Item")
 
 
+class Default(int):
+    """Tells the default of an option from the same number on the command line."""
+
+
 class Output:
     """Prints the results of a subcommand, and every two seconds how far it is."""
 
     def __init__(self, command: BaseCommand, options: Options) -> None:
-        self._command, self._as_json, self._is_silent = command, options["json"], options["verbosity"] == 0
+        self._command = command
+        self._as_json = options["json"]
+        self._is_silent = options["verbosity"] == 0
         self._due = time.monotonic() + _SECONDS_BETWEEN_LINES
 
     @property
@@ -136,9 +142,15 @@ def report_each(
     """
     known: Sequence[str] = current().DATABASES
     named = dict.fromkeys(options["databases"] or known)
-    if unknown := [repr(alias) for alias in named if alias not in known]:
+    unknown = [repr(alias) for alias in named if alias not in known]
+    if unknown:
         raise CommandError(f"{', '.join(unknown)}: not in IDEMPOTENCY['DATABASES'], which lists {', '.join(known)}.")
     reports = [kind(alias) for alias in named]
+    fill_each(reports, fill, forbidden=forbidden)
+    return reports
+
+
+def fill_each(reports: Iterable[Report], fill: Callable[[Report], None], *, forbidden: str | None = None) -> None:
     for report in reports:
         try:
             with closed_again(connections[report.database]):
@@ -146,20 +158,28 @@ def report_each(
         except FAILURES as error:
             report.error = explain(error, forbidden=forbidden)
             drop_if_broken(connections[report.database])
-    return reports
+
+
+def describe_each(reports: Iterable[Report], describe: Callable[[Report], Iterable[str]]) -> Iterator[str]:
+    """Yield the lines of all reports, each after the alias of its database."""
+    for report in reports:
+        for line in describe(report):
+            yield f"{report.database}: {line}"
 
 
 def explain(error: Exception, *, forbidden: str | None = None) -> str:
-    state = sqlstates.UNDEFINED_TABLE if is_missing(error) else sqlstate(error)
-    reason = _REASONS.get(state or "")
-    if state == sqlstates.INSUFFICIENT_PRIVILEGE:
-        reason = forbidden
-    return reason or str(error).strip()
+    if is_missing(error):
+        return _REASONS[sqlstates.UNDEFINED_TABLE]
+    state = sqlstate(error) or ""
+    if state == sqlstates.INSUFFICIENT_PRIVILEGE and forbidden:
+        return forbidden
+    return _REASONS.get(state) or str(error).strip()
 
 
 def raise_errors(reports: Iterable[DatabaseReport]) -> None:
     """:raises CommandError: a database failed."""
-    if failed := [f"{report.database}: {report.error}" for report in reports if report.error]:
+    failed = [f"{report.database}: {report.error}" for report in reports if report.error]
+    if failed:
         raise CommandError("\n".join(failed))
 
 
@@ -169,7 +189,6 @@ def format_utc(moment: datetime) -> str:
 
 def bounds(interval: Interval | None) -> dict[str, str | None]:
     """Return the beginning and the end of a partition for ``--json``."""
-    return {
-        "from": interval.lower.isoformat() if interval else None,
-        "to": interval.upper.isoformat() if interval else None,
-    }
+    if interval is None:
+        return {"from": None, "to": None}
+    return {"from": interval.lower.isoformat(), "to": interval.upper.isoformat()}

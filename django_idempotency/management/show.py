@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
+from itertools import chain
 from math import inf
 from typing import Any
 
@@ -92,20 +93,25 @@ def run(output: Output, options: Options) -> None:
         if search.reached < inf:
             report.error = f"{report.error}; it got back to about {display.format_exact_time(search.reached)}"
         if options["body"]:
-            found = IdempotencyKey.objects.using(alias).filter(pk__in=[record.pk for record in report.records])
-            rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
-            for pk, status, headers, body in rows:
-                try:
-                    report.bodies[pk] = read_response(pk, status, headers or (), body).body
-                except CannotDecrypt as error:
-                    report.error = f"the body of {pk} cannot be read: {error}"
+            _add_bodies(report)
 
     found = reports.report_each(options, ShowReport, find)
-    output.print_reports(found, _describe_all(found))
+    output.print_reports(found, chain(*map(_describe, found)))
     reports.raise_errors(found)
     if not any(report.records for report in found):
         hint = f" {display.DERIVED_KEY}" if any(map(looks_derived, keys)) else ""
         raise CommandError(f"There is no such record.{hint}", returncode=reports.NEEDS_ATTENTION)
+
+
+def _add_bodies(report: ShowReport) -> None:
+    ids = [record.pk for record in report.records]
+    found = IdempotencyKey.objects.using(report.database).filter(pk__in=ids)
+    rows: Any = found.values_list("pk", "response_status", "response_headers", "response_body")
+    for pk, status, headers, body in rows:
+        try:
+            report.bodies[pk] = read_response(pk, status, headers or (), body).body
+        except CannotDecrypt as error:
+            report.error = f"the body of {pk} cannot be read: {error}"
 
 
 def _add_causes(alias: str, records: list[Any]) -> None:
@@ -124,10 +130,13 @@ def _add_repeats(records: list[Any], search: finding.Search, time_limit: float) 
         return
     repeats = match_repeats(records)  # The search has read the records of these scopes already.
     for record in records:
-        record.repeats = Repeats()
-        if record.pk in repeats:
-            radius = max(record.claimed_at.timestamp() - search.reached, 0.0) if search.is_cut_short else inf
+        if record.pk not in repeats:
+            record.repeats = Repeats()
+        elif search.is_cut_short:
+            radius = max(record.claimed_at.timestamp() - search.reached, 0.0)
             record.repeats = Repeats(repeats[record.pk], radius)
+        else:
+            record.repeats = Repeats(repeats[record.pk], inf)
 
 
 def _find_callers(customer: str) -> list[str]:
@@ -158,7 +167,7 @@ def _facts(record: Any) -> dict[str, Any]:
         "sweeps": record.sweeps,
         "cause": record.cause,
         "given_up": record.given_up,
-        "steps": [{name: step.get(name) for name in _STEP} for step in record.steps or ()],
+        "steps": [_facts_of_step(step) for step in record.steps or ()],
         "response_status": record.response_status,
         "response_size": record.response_size,
         "received": record.claimed_at.isoformat(),
@@ -167,6 +176,10 @@ def _facts(record: Any) -> dict[str, Any]:
         "close_in_time": [str(other.pk) for other in record.repeats.records if not is_equal(record, other)],
         "close_in_time_cut_short": record.repeats.is_cut_short,
     }
+
+
+def _facts_of_step(step: dict[str, Any]) -> dict[str, Any]:
+    return {name: step.get(name) for name in _STEP}
 
 
 def _seconds(duration: timedelta | None) -> float | None:
@@ -183,20 +196,14 @@ def _read_body(body: Any) -> tuple[str, str | None]:
         return "body_base64", base64.b64encode(body).decode()
 
 
-def _describe_all(found: list[ShowReport]) -> Iterator[str]:
-    for report in found:
-        for record in report.records:
-            yield from _describe(report, record)
-
-
-def _describe(report: ShowReport, record: Any) -> Iterator[str]:
-    yield f"{report.database}: {record.pk} {display.find_state(record)}"
-    for name, value in _fields(record):
-        yield f"  {name:<13}{visible(str(value))}"
-    if body := report.bodies.get(record.pk):
-        _, text = _read_body(body)
+def _describe(report: ShowReport) -> Iterator[str]:
+    for record in report.records:
+        yield f"{report.database}: {record.pk} {display.find_state(record)}"
+        for name, value in _fields(record):
+            yield f"  {name:<13}{visible(str(value))}"
+        _, body = _read_body(report.bodies.get(record.pk))
         # As bytes, because a text also ends its lines at characters that JSON does not escape, such as U+0085.
-        for line in (text or "").encode().splitlines():
+        for line in (body or "").encode().splitlines():
             yield f"  | {visible(line.decode())}"  # The bar keeps a client's text from passing as a line of a record.
 
 

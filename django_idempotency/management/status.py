@@ -87,7 +87,8 @@ def run(output: Output, options: Options) -> None:
     lines = chain(*map(_describe, found), _endpoint_lines(endpoints), _open_points(found))
     output.print_reports(found, lines, endpoints=endpoints)
     reports.raise_errors(found)
-    if faults := sum(len(report.faults) for report in found):
+    faults = sum(len(report.faults) for report in found)
+    if faults:
         raise CommandError(f"Needs attention: {faults}.", returncode=reports.NEEDS_ATTENTION)
 
 
@@ -170,8 +171,10 @@ def _describe_stale(report: StatusReport, gauges: Gauges) -> str:
 
 
 def _gauge_lines(report: StatusReport, gauges: Gauges) -> Iterator[tuple[str, str]]:
-    oldest = gauges.oldest_in_flight_seconds
-    yield "in flight", f"{gauges.in_flight}" + ("" if oldest is None else f", the oldest for {_format_seconds(oldest)}")
+    in_flight = str(gauges.in_flight)
+    if gauges.oldest_in_flight_seconds is not None:
+        in_flight += f", the oldest for {_format_seconds(gauges.oldest_in_flight_seconds)}"
+    yield "in flight", in_flight
     yield "held", str(sum(each.held for each in report.claims))
     yield "stale", _describe_stale(report, gauges)
     yield "needs review", str(sum(each.needs_review for each in report.claims))
@@ -192,7 +195,7 @@ def _format_seconds(seconds: float) -> str:
 
 
 def _endpoint_lines(endpoints: Mapping[str, Sums]) -> Iterator[str]:
-    for endpoint in sorted({endpoint for sums in endpoints.values() for endpoint in sums}):
+    for endpoint in sorted(set(chain.from_iterable(endpoints.values()))):
         yield f"{endpoint}:"
         for name, sums in endpoints.items():
             outcomes = ", ".join(f"{outcome} {n}" for outcome, n in sums.get(endpoint, {}).items())
@@ -201,7 +204,8 @@ def _endpoint_lines(endpoints: Mapping[str, Sums]) -> Iterator[str]:
 
 def _open_points(found: Sequence[StatusReport]) -> Iterator[str]:
     """Name the points of the list for production that are not done."""
-    points = dict.fromkeys(name_remedy(fault) for report in found for fault in report.faults)
+    faults = chain.from_iterable(report.faults for report in found)
+    points = dict.fromkeys(map(name_remedy, faults))
     if points:
         yield "Not done yet (the lines above say how):"
         yield from (f"  {point}" for point in points)

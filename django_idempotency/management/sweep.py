@@ -23,6 +23,7 @@ from django.db import connections
 
 from ..conf import current
 from ..core.contexts import contextmanager
+from ..core.states import Record
 from ..core.wording import in_words, number_of, visible
 from ..monitoring import counting
 from ..recovery import sweeping
@@ -57,10 +58,6 @@ class PreviewReport(reports.DatabaseReport):
     stale: int = 0
 
 
-class _Default(int):
-    """A number that the user has not chosen."""
-
-
 class _Stop:
     """Whether a signal has asked for the end. A plain flag, because an Event can deadlock in a signal handler."""
 
@@ -80,7 +77,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=reports.positive(int),
-        default=_Default(sweeping.DEFAULT_LIMIT),
+        default=reports.Default(sweeping.DEFAULT_LIMIT),
         metavar="N",
         help="the most claims to sweep on each database (default: 1000 for each thread)",
     )
@@ -105,28 +102,42 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(output: Output, options: Options) -> None:
     """:raises CommandError: a database failed, or a claim needs review."""
-    if isinstance(options["limit"], _Default):
+    if isinstance(options["limit"], reports.Default):
         options = {**options, "limit": sweeping.DEFAULT_LIMIT * options["concurrency"]}
     if options["dry_run"]:
         _preview(output, options)
-        return
+    elif options["forever"]:
+        _sweep_forever(output, options)
+    else:
+        _sweep_once(output, options)
+
+
+def _sweep_once(output: Output, options: Options) -> None:
     with _stop_on_signal() as stop:
-        summarize = partial(_summarize, sweeps_again=options["forever"])
         found = _sweep(output, options, stop)
-        while options["forever"]:
+    counting.flush()  # ``status`` has to know of this sweep, and the process of a job may end without atexit.
+    lines = reports.describe_each(found, partial(_summarize, sweeps_again=False))
+    output.print_reports(found, lines, dry_run=False)
+    reports.raise_errors(found)
+    number = sum(report.outcomes[SweepOutcome.NEEDS_REVIEW] for report in found)
+    if number:
+        raise CommandError(f"Needs review: {number}. The admin shows why.", returncode=reports.NEEDS_ATTENTION)
+
+
+def _sweep_forever(output: Output, options: Options) -> None:
+    with _stop_on_signal() as stop:
+        while True:
+            found = _sweep(output, options, stop)
+            for connection in connections.all(initialized_only=True):
+                drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
             if any(report.has_news for report in found):
-                output.print_reports(found, map(summarize, found), dry_run=False)
+                lines = reports.describe_each(found, partial(_summarize, sweeps_again=True))
+                output.print_reports(found, lines, dry_run=False)
                 output.print_errors(found)
             if not any(report.is_cut_short for report in found):
                 stop.wait(options["interval"])
             if stop.asked:
                 return
-            found = _sweep(output, options, stop)
-    counting.flush()  # ``status`` has to know of this sweep, and the process of a job may end without atexit.
-    output.print_reports(found, map(summarize, found), dry_run=False)
-    reports.raise_errors(found)
-    if number := sum(report.outcomes[SweepOutcome.NEEDS_REVIEW] for report in found):
-        raise CommandError(f"Needs review: {number}. The admin shows why.", returncode=reports.NEEDS_ATTENTION)
 
 
 def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
@@ -143,14 +154,11 @@ def _sweep(output: Output, options: Options, stop: _Stop) -> list[SweepReport]:
     found = reports.report_each(options, SweepReport, partial(take_turn, share))
 
     # The databases that need more time share what the others have left.
-    unfinished = {report.database: report for report in found if report.is_cut_short}
+    unfinished = [report for report in found if report.is_cut_short]
     time_left = deadline - time.monotonic()
     if unfinished and time_left > 0:
         share = time_left / len(unfinished)
-        reports.report_each({"databases": unfinished}, unfinished.__getitem__, partial(take_turn, share))
-
-    for connection in connections.all(initialized_only=True) if options["forever"] else ():
-        drop_if_broken(connection)  # also if it is older than CONN_MAX_AGE, as after a request
+        reports.fill_each(unfinished, partial(take_turn, share))
     return [report for report in found if report not in passed_over]  # Their report would say that nothing is stale.
 
 
@@ -187,7 +195,7 @@ def _report_claim(output: Output, report: SweepReport, expected: int | None, swe
         # On each line, because the log and the project's own output would break a bar that is redrawn.
         done = report.outcomes.total()
         line = f"[{done:,}/{max(done, expected):,}] {line}"
-    facts = {name: getattr(swept, name) for name in ("id", "operation", "outcome", "reason")}
+    facts = {"id": swept.id, "operation": swept.operation, "outcome": swept.outcome, "reason": swept.reason}
     output.print([line], {"database": report.database, **facts})
 
 
@@ -197,28 +205,35 @@ def _preview(output: Output, options: Options) -> None:
     def find(report: PreviewReport) -> None:
         for record in sweeping.find_stale(report.database, limit=options["limit"]):
             report.stale += 1
-            operation = record.progress.operation if record.progress else None
-            open_call = record.progress.open_call if record.progress else None
-            expired = -(record.lease_left or 0.0)
-            facts = [f"the call {open_call.name!r} has no answer"] if open_call else []
-            facts.append(f"lease expired {in_words(timedelta(seconds=expired))} ago")
-            if record.sweeps:
-                facts.append(f"swept {number_of(record.sweeps, 'time')}")
-            document = {
-                "database": report.database,
-                "id": record.id,
-                "operation": operation,
-                "open_call": open_call.name if open_call else None,
-                "lease_expired": round(expired, 3),
-                "sweeps": record.sweeps,
-                "held": record.held_reason,
-            }
-            output.print([f"{_name(report.database, record.id, operation)}: {', '.join(facts)}"], document)
+            _print_stale(output, report.database, record)
 
     found = reports.report_each(options, PreviewReport, find)
     lines = (f"{report.database}: {report.stale} would be taken over" for report in found if not report.error)
     output.print_reports(found, lines, dry_run=True)
     reports.raise_errors(found)
+
+
+def _print_stale(output: Output, alias: str, record: Record) -> None:
+    operation = record.progress.operation if record.progress else None
+    expired = -(record.lease_left or 0.0)
+    open_call = None
+    facts = []
+    if record.progress and record.progress.open_call:
+        open_call = record.progress.open_call.name
+        facts.append(f"the call {open_call!r} has no answer")
+    facts.append(f"lease expired {in_words(timedelta(seconds=expired))} ago")
+    if record.sweeps:
+        facts.append(f"swept {number_of(record.sweeps, 'time')}")
+    document = {
+        "database": alias,
+        "id": record.id,
+        "operation": operation,
+        "open_call": open_call,
+        "lease_expired": round(expired, 3),
+        "sweeps": record.sweeps,
+        "held": record.held_reason,
+    }
+    output.print([f"{_name(alias, record.id, operation)}: {', '.join(facts)}"], document)
 
 
 @contextmanager
@@ -244,7 +259,7 @@ def _stop_on_signal() -> Iterator[_Stop]:
         restore()
 
 
-def _summarize(report: SweepReport, *, sweeps_again: bool) -> str:
+def _summarize(report: SweepReport, *, sweeps_again: bool) -> list[str]:
     facts = [f"{report.outcomes[each]} {_in_words(each)}" for each in SweepOutcome if report.outcomes[each]]
     facts += [f"{number_of(n, 'task')} {name.removeprefix('tasks_')}" for name, n in report.tasks.items()]
     if report.error:
@@ -254,9 +269,7 @@ def _summarize(report: SweepReport, *, sweeps_again: bool) -> str:
         lines.append(", ".join(facts))
     if report.remaining and not report.error:
         lines.extend(report.remaining.describe(sweeps_again=sweeps_again))
-    if not lines:
-        lines.append("nothing is stale")
-    return "\n".join(f"{report.database}: {line}" for line in lines)
+    return lines or ["nothing is stale"]
 
 
 def _name(alias: str, id: object, operation: str | None) -> str:

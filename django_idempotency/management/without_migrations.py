@@ -27,7 +27,9 @@ def replace_plain_tables(app_config: AppConfig, using: str, **_: Any) -> None:
             for model in app_config.get_models():  # No row may arrive between the look and the DROP.
                 cursor.execute(f"LOCK TABLE {model._meta.db_table}")  # noqa: SLF001 - documented
             _replace_if_empty(app_config, connection)
-    elif not _replace_if_empty(app_config, connection):
+        return
+    is_replaced = _replace_if_empty(app_config, connection)
+    if not is_replaced:
         with connection.schema_editor() as editor:
             backlog_indexes.add_on_mysql(editor)  # Sweepers need at least these.
 

@@ -38,7 +38,8 @@ class Command(BaseCommand):
             super().run_from_argv(argv)
 
     def handle(self, *_: Any, **options: Any) -> None:
-        if faults := problems():
+        faults = problems()
+        if faults:
             raise CommandError("\n".join(f"{message} {hint}" for message, hint in faults))
         options["run"](Output(self, options), options)
 

@@ -55,7 +55,7 @@ def find_layout(file: IO[str], *, wanted: str | None, recognize: Recognize, fiel
         wanted = STRIPE_HEADING
     index = _find_wanted_column(table, wanted) if wanted else _find_known_column(table, known)
     names = [wanted] if wanted and not wanted.isdecimal() else field_names
-    header_line = _find_header(table, index, known, names) or 0
+    header_line = _find_header(table, index, known, names)
     return Layout(separator, index, header_line, table.get(header_line, []))
 
 
@@ -106,10 +106,12 @@ def _sample_with_each_separator(file: IO[str]) -> tuple[dict[str | None, Table],
         if separator not in text and separator != ",":
             continue
         try:
-            if table := _sample(read_rows(file, separator), step):
-                tables[separator] = table
+            table = _sample(read_rows(file, separator), step)
         except UnreadableExport as error:
             errors[separator] = error
+            continue
+        if table:
+            tables[separator] = table
     tables[None] = lines
     if not errors:
         return tables, None
@@ -131,17 +133,22 @@ def _sample(rows: Rows, step: int) -> Table:
 
 def _prefers_stripe_column(rows: Rows, known: set[str], recognize: Recognize) -> bool:
     """So few rows may have a key in Stripe's column that the sample has none."""
-    for _, header in islice(rows, _TOP_ROWS):
-        indexes = find_headings(header, STRIPE_HEADING)
-        if len(indexes) == 1:
-            break
-    else:
+    index = _read_up_to_stripe_heading(rows)
+    if index is None:
         return False
-    cells = (get_cell(row, indexes[0]) for _, row in rows)
+    cells = (get_cell(row, index) for _, row in rows)
     values = set(islice(filter(None, cells), _SAMPLED_ROWS))
     if values:
         return bool(recognize(values))  # With --field alone, the references are usually in another column.
     return not known
+
+
+def _read_up_to_stripe_heading(rows: Rows) -> int | None:
+    for _, header in islice(rows, _TOP_ROWS):
+        indexes = find_headings(header, STRIPE_HEADING)
+        if len(indexes) == 1:
+            return indexes[0]
+    return None
 
 
 def _find_wanted_column(table: Table, wanted: str) -> int:
@@ -161,7 +168,9 @@ def _find_wanted_column(table: Table, wanted: str) -> int:
 def _find_known_column(table: Table, known: set[str]) -> int:
     if _width(table) == 1:
         return 0
-    matches = {(index, cell) for row in table.values() for index, cell in enumerate(row) if cell in known}
+    matches = set()
+    for row in table.values():
+        matches |= {(index, cell) for index, cell in enumerate(row) if cell in known}
     found = sorted({index for index, _ in matches})
     if not found and len(table) == 1:
         raise _ask_for_column("has only one row. If that is a header, the export is empty", table)
@@ -186,23 +195,24 @@ def _ask_for_column(cause: str, table: Table, indexes: Collection[int] = ()) -> 
     return UnreadableExport(f"{cause}. Pass --column with the heading or the number of one of these: {listed}.")
 
 
-def _find_header(table: Table, index: int, known: set[str], names: Collection[str]) -> int | None:
-    """Return the line of the header. It is above the first known value, but so may be the row of a lost charge."""
+def _find_header(table: Table, index: int, known: set[str], names: Collection[str]) -> int:
+    """Return the header's line, or 0. It is above the first known value, but so may be the row of a lost charge."""
     top = []
     for line in islice(table, _TOP_ROWS):
         if get_cell(table[line], index) in known:
             break
         top.append(line)
     if not top:
-        return None
-    named = [line for line in top if _is_heading(get_cell(table[line], index), names)]
-    line = max(named or top, key=lambda line: _count_filled(table[line]))  # A title has fewer cells.
-    if named:
-        return line
+        return 0
+    top.sort(key=lambda line: _count_filled(table[line]), reverse=True)  # A title has fewer cells.
+    for line in top:
+        if _is_heading(get_cell(table[line], index), names):
+            return line
+    fullest = top[0]
     known_rows = [row for row in table.values() if get_cell(row, index) in known]
-    if known_rows and _has_words_above_numbers(table[line], known_rows, index):
-        return line
-    return None
+    if known_rows and _has_words_above_numbers(table[fullest], known_rows, index):
+        return fullest
+    return 0
 
 
 def _has_words_above_numbers(header: list[str], rows: list[list[str]], key_index: int) -> bool:

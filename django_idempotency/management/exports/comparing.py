@@ -79,7 +79,8 @@ def _compare(
 
     compared = reports.report_each(options, reports.DatabaseReport, strike_off)
     reports.raise_errors(compared)  # Before the list, which would have all that the failed database accounts for.
-    if missed := [str(field) for field in fields if field not in searched]:
+    missed = [str(field) for field in fields if field not in searched]
+    if missed:
         raise CommandError(f"Not compared, because they are on another database: {', '.join(missed)}.")
     for value in charges.failed:
         if left.get(value) == _UNKNOWN:  # Nothing was charged, so nothing had to be booked.
@@ -123,7 +124,8 @@ def _read(options: Options, fields: Collection[Field[Any, Any]]) -> Charges:
         reports.raise_errors(reports.report_each(options, reports.DatabaseReport, look_up))
         return known
 
-    path, names = options["against"], [field.name for field in fields]
+    path = options["against"]
+    names = [field.name for field in fields]
     try:
         with open_export(path) as file:
             layout = find_layout(file, wanted=options.get("column"), recognize=recognize, field_names=names)
