@@ -79,7 +79,7 @@ def _read_url(request: Any, content: Content) -> Iterator[tuple[str, str]]:
             yield name, text
 
 
-def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:  # noqa: PLR0911 - one for each kind
+def _read_body(request: Any, body: Body, rules: FingerprintRules) -> list[Any]:
     if isinstance(body, EmptyBody):
         return ["empty"]
     if isinstance(body, JsonBody):

@@ -336,7 +336,7 @@ def _convert_containers(dumped: Any) -> Any:
     return dumped
 
 
-def _simplify(value: Any) -> Any:  # noqa: PLR0911 - one for each kind
+def _simplify(value: Any) -> Any:
     """Return an object by its usual conversion, which does not bring its class back, or NotImplemented."""
     if hasattr(type(value), "model_dump"):
         return _convert_containers(value.model_dump())

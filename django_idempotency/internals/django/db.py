@@ -151,7 +151,7 @@ class TransparentWrapper:
 
 def has_other_wrappers(connection: BaseDatabaseWrapper) -> bool:
     """Return ``True`` if the connection has an execute wrapper that is no :class:`TransparentWrapper`."""
-    for wrapper in connection.execute_wrappers:  # noqa: SIM110 - faster than any(), and each request asks repeatedly
+    for wrapper in connection.execute_wrappers:  # Faster than any(), and each request asks repeatedly.
         if not isinstance(wrapper, TransparentWrapper):
             return True
     return False

@@ -140,7 +140,7 @@ def explain_undone_writes(first: Attempt) -> str | None:
     )
 
 
-def judge_first(first: Attempt) -> tuple[Result, str] | None:  # noqa: PLR0911 - one for each rule
+def judge_first(first: Attempt) -> tuple[Result, str] | None:
     """Return the result if the first attempt decides it, or None if the request must be sent again."""
     if first.describe() == "405" or first.is_excluded():
         return Result.HARMLESS, ""
@@ -157,7 +157,7 @@ def judge_first(first: Attempt) -> tuple[Result, str] | None:  # noqa: PLR0911 -
     return None
 
 
-def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:  # noqa: PLR0911 - one for each rule
+def judge_retry(first: Attempt, retry: Attempt) -> tuple[Result, str]:
     statuses = f"{first.describe()}, then {retry.describe()}"
     if not first.has_claimed and RequestOutcome.REPLAYED not in first.outcomes:
         if first.method == "DELETE" and retry.describe() in ("404", "410"):
