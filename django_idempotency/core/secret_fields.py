@@ -84,7 +84,8 @@ def _search_object(fields: dict[str, Any]) -> str | None:
             continue
         if name == "token" and not _PARTS_OF_A_PAGE.isdisjoint(fields):
             continue
-        found = _name_credential(name, value)
+        ending = name[-_LONGEST_NAME:]
+        found = _name_credential_list(ending, value) if isinstance(value, list) else _name_credential(ending, value)
         if found:
             return found
         if name == "unusedcodes" and fields.get("type") == "recovery_codes" and value:  # as in django-allauth
@@ -98,19 +99,27 @@ def _search_object(fields: dict[str, Any]) -> str | None:
 
 
 def _name_credential(name: str, value: object) -> str | None:
-    ending = name[-_LONGEST_NAME:]
-    if _RECOVERY_CODES.search(ending):
-        if isinstance(value, list):
-            return "recovery_codes" if any(map(_may_be_code, value)) else None
+    if _RECOVERY_CODES.search(name):
         # One text under a plural is a state, such as "enabled".
         return "recovery_code" if not name.endswith("s") and _may_be_code(value) else None
-    singular = ending.removesuffix("s") if isinstance(value, list) else ending
-    other = _OTHER_CREDENTIAL.search(singular)
-    found = _NAMES.get(singular) or (other and (other["ending"] or "token"))
-    if not found:
+    kind = _find_kind(name)
+    return kind if kind and _may_be_secret(value) else None
+
+
+def _name_credential_list(name: str, items: list[object]) -> str | None:
+    if _RECOVERY_CODES.search(name):
+        return "recovery_codes" if any(map(_may_be_code, items)) else None
+    kind = _find_kind(name.removesuffix("s"))
+    return kind if kind and any(map(_looks_random, items)) else None
+
+
+def _find_kind(name: str) -> str | None:
+    if name in _NAMES:
+        return _NAMES[name]
+    other = _OTHER_CREDENTIAL.search(name)
+    if other is None:
         return None
-    has_secret = any(map(_looks_random, value)) if isinstance(value, list) else _may_be_secret(value)
-    return found if has_secret else None
+    return other["ending"] or "token"
 
 
 def _may_be_code(item: object) -> bool:

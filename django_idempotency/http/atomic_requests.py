@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from django.db import connections
@@ -37,11 +37,21 @@ def transactions_of(
     for alias, blocks in open_blocks.items():
         if blocks:
             found[alias] = blocks[0] if len(blocks) == 1 else None
-    # A batch view may build a request for each of its items. Only the first request can own the block.
-    is_own = all(vars(block).setdefault(_REQUEST, request) is request for block in found.values() if block)
-    may_be_ours = found and is_own and find_current_claim() is None and callback
-    are_ours = may_be_ours and is_target(find_wrapped(open_blocks, match))
-    return AtomicRequests(found, on_reopen) if are_ours else RequestTransactions(on_reopen)
+    is_first_request = _reserve_blocks(found.values(), request)
+    if not found or not is_first_request or find_current_claim() is not None:
+        return RequestTransactions(on_reopen)
+    if callback and is_target(find_wrapped(open_blocks, match)):
+        return AtomicRequests(found, on_reopen)
+    return RequestTransactions(on_reopen)
+
+
+def _reserve_blocks(blocks: Iterable[Any], request: HttpRequest) -> bool:
+    """Return ``False`` if another request came first. A batch view may build a request for each of its items."""
+    for block in filter(None, blocks):
+        owner = vars(block).setdefault(_REQUEST, request)
+        if owner is not request:
+            return False
+    return True
 
 
 def leads_to(callback: Any, view: Any) -> bool:

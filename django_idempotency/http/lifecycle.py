@@ -16,11 +16,7 @@ from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
 from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
-from ..core.errors import (
-    IdempotencyError,
-    ResponseNotStored,
-    fails_whole_request,
-)
+from ..core.errors import IdempotencyError, ResponseNotStored, fails_whole_request
 from ..core.keys import record_id
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import IdempotencyMode
@@ -248,20 +244,25 @@ class FrameworkAdapter(Reader):
                 self.transactions.roll_back()
                 self._handle_error_before_claim(error)
         except IdempotencyError as replacement:
-            error, is_refused_by_view = replacement, False
+            self._after_rollback(replacement, is_refused_by_view=False)
             raise
-        finally:
-            if self.session:
-                self.session.keep_login(has_failed=not is_refused_by_view)
-            if self.is_protecting and fails_whole_request(error):
-                # This error becomes a response, so ATOMIC_REQUESTS would commit. But the client will retry, so also
-                # undo what was written before the view, such as marking a one-time code as used.
-                self.transactions.undo_request()
-            if self.is_protecting and hasattr(self.request, "session"):
-                SessionKeeper(self.request).after_error(error)
-            if unprotected := self.unprotected:
-                self.unprotected = None
-                report(*unprotected)
+        except BaseException:
+            self._after_rollback(error, is_refused_by_view=is_refused_by_view)
+            raise
+        self._after_rollback(error, is_refused_by_view=is_refused_by_view)
+
+    def _after_rollback(self, error: BaseException, *, is_refused_by_view: bool) -> None:
+        if self.session:
+            self.session.keep_login(has_failed=not is_refused_by_view)
+        if self.is_protecting and fails_whole_request(error):
+            # This error becomes a response, so ATOMIC_REQUESTS would commit. But the client will retry, so also
+            # undo what was written before the view, such as marking a one-time code as used.
+            self.transactions.undo_request()
+        if self.is_protecting and hasattr(self.request, "session"):
+            SessionKeeper(self.request).after_error(error)
+        if unprotected := self.unprotected:
+            self.unprotected = None
+            report(*unprotected)
 
     def _handle_error_before_claim(self, error: BaseException) -> None:
         """Give a request with a key our error response even if it failed before the claim, as in authentication.

@@ -9,11 +9,7 @@ from typing import Any
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation, ValidationError
 from django.db import Error as DatabaseFailure
-from django.http import (
-    Http404,
-    HttpRequest,
-    HttpResponse,
-)
+from django.http import Http404, HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.translation import get_language
 
@@ -52,27 +48,17 @@ def render_and_classify(
     represent: Callable[[HttpResponseBase], HttpResponse] | None,
 ) -> tuple[HttpResponseBase, HandlerResult]:
     """Return the response to send, and what the claim needs to seal it or to release the key."""
-    context = _find_page_context(response) if getattr(response, "status_code", None) in (200, 422) else None
     # Look before rendering, because a template also validates the forms that the view has ignored.
-    have_errors = [] if context is None else [*find_form_errors(request, context)]
+    have_errors = _find_errors_on_page(request, response)
     render = None if represent else getattr(response, "render", None)
-    final: Any = response
-    view_statuses = None
-    if callable(render) and template_hooks_of(request):
+    needs_middleware = callable(render) and bool(template_hooks_of(request))
+    if needs_middleware:
         # A middleware may send each error with status 200, so the status of the view decides about the key.
-        view_statuses = response.status_code, _effective_status(response, exception)
-        final = _render_with_middleware(request, response)
-    elif callable(render):
-        final = render()
-    if not isinstance(final, HttpResponseBase):
-        # An outer decorator or framework might turn the value into a success, although nothing is committed.
-        raise TypeError(
-            f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}. If a "
-            "decorator makes the response, put that below idempotent_view."
-        )
-    if hasattr(request, "LANGUAGE_CODE"):  # On a replay, LocaleMiddleware would name the language of the retry.
-        final.setdefault("Content-Language", get_language() or request.LANGUAGE_CODE)
-    status, judged_as = view_statuses or (final.status_code, _effective_status(response, exception))
+        status, judged_as = response.status_code, _effective_status(response, exception)
+        final = _complete_response(request, _render_with_middleware(request, response))
+    else:
+        final = _complete_response(request, render() if callable(render) else response)
+        status, judged_as = final.status_code, _effective_status(response, exception)
     is_success = status < 400
 
     def record() -> RecordedResponse:
@@ -80,10 +66,11 @@ def render_and_classify(
             session.save_with_effect()
         recorded = _capture(plan, represent(final) if represent else final, claim)
         warn_if_secret(plan.endpoint, recorded, claim)
-        if view_statuses and recorded.body is not None:
+        if needs_middleware and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
-        is_error_with_success_status = exception is not None and final.status_code < 400
-        return replace(recorded, headers=(*recorded.headers, RAISED)) if is_error_with_success_status else recorded
+        if exception is not None and final.status_code < 400:
+            recorded = replace(recorded, headers=(*recorded.headers, RAISED))
+        return recorded
 
     # Django's own views show a form with errors with status 200, others with 422. If only some forms have errors, the
     # view may have saved the others. Its status stays, so that the key is released only if nothing was written.
@@ -92,6 +79,19 @@ def render_and_classify(
     if exception is None and any(have_errors):
         judged_as = 400
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
+
+
+def _complete_response(request: HttpRequest, final: object) -> HttpResponseBase:
+    """Return the rendered response with its language. :raises TypeError: it is no response."""
+    if not isinstance(final, HttpResponseBase):
+        # An outer decorator or framework might turn the value into a success, although nothing is committed.
+        raise TypeError(
+            f"A view under an idempotency key must return an HttpResponse, not {type(final).__name__}. If a "
+            "decorator makes the response, put that below idempotent_view."
+        )
+    if hasattr(request, "LANGUAGE_CODE"):  # On a replay, LocaleMiddleware would name the language of the retry.
+        final.setdefault("Content-Language", get_language() or request.LANGUAGE_CODE)
+    return final
 
 
 def _capture(plan: Plan, response: HttpResponseBase, claim: Claim) -> RecordedResponse:
@@ -111,13 +111,15 @@ def _render_with_middleware(request: HttpRequest, response: Any) -> Any:
     return final
 
 
-def _find_page_context(response: Any) -> Any:
-    """Return the context of a page that may show a form again, or None."""
+def _find_errors_on_page(request: HttpRequest, response: Any) -> list[bool]:
+    """Return for each form that a page shows again whether it has errors."""
+    if getattr(response, "status_code", None) not in (200, 422):
+        return []
     renderer = getattr(response, "accepted_renderer", None)
     # Not by the media type: the browsable API shows the data of an API, which may report errors of a success.
-    if getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context"):
-        return response.data
-    return getattr(response, "context_data", None)
+    is_drf_page = getattr(renderer, "format", None) == "html" or hasattr(renderer, "get_template_context")
+    context = response.data if is_drf_page else getattr(response, "context_data", None)
+    return [] if context is None else [*find_form_errors(request, context)]
 
 
 def _effective_status(response: HttpResponseBase, exception: BaseException | None) -> int | None:

@@ -128,17 +128,21 @@ def is_ninja_operation(layer: Any) -> bool:
 
 
 def _find_access_control(layer: Any, cls: Any, methods: Collection[str]) -> str | None:
-    if isinstance(layer, MethodType) and not isinstance(layer.__self__, View):
-        return _find_base(type(layer.__self__).__mro__) or _find_by_super(layer)
+    if isinstance(layer, MethodType):
+        if not isinstance(layer.__self__, View):
+            return _find_base(type(layer.__self__).__mro__) or _find_by_super(layer)
+        if _find_name(layer) != "dispatch":
+            return _find_by_super(layer)  # The checks of dispatch run before the other methods of the view.
+        return _find_in_class(cls, _bases_after(layer), methods)
     if not isinstance(cls, type):
         return _find_module(layer)
-    if isinstance(layer, FunctionType):
-        found = _find_module(layer)
-        if found:
-            return found  # It is a decorator around as_view(), and has only copied the attribute with the class.
-    if isinstance(layer, MethodType) and _find_name(layer) != "dispatch":
-        return _find_by_super(layer)  # The checks of dispatch run before the other methods of the view.
-    inner = _bases_after(layer) if isinstance(layer, MethodType) else cls.__mro__
+    if isinstance(layer, FunctionType):  # A decorator around as_view() only copies the attribute with the class.
+        return _find_module(layer) or _find_in_class(cls, cls.__mro__, methods)
+    return _find_in_class(cls, cls.__mro__, methods)
+
+
+def _find_in_class(cls: type, inner: tuple[type, ...], methods: Collection[str]) -> str | None:
+    """Search the handlers of ``cls``, and the classes ``inner``, whose ``dispatch`` runs inside the protection."""
     decorated = [vars(base).get("dispatch") for base in inner]
     handlers = [handler for method in methods for handler in find_inherited(cls.__mro__, method.lower())]
     return _find_base(inner) or find_access_decorator(*decorated, *handlers)

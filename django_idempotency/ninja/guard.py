@@ -7,6 +7,7 @@ validated.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -86,31 +87,14 @@ class Guard(FrameworkAdapter):
         return plan.endpoint if plan else None
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
-        on_exception, run = operation.api.on_exception, cast("Any", type(operation).run)
-
-        def run_checks_and_claim(request: HttpRequest) -> HttpResponse | None:
-            response: HttpResponse | None = run_checks(request) or self._claim(operation)
-            return response
-
-        async def await_checks_and_claim(request: HttpRequest) -> HttpResponse | None:
-            return await run_checks(request) or await sync_to_async(self._claim)(operation)
-
-        def undo_first(request: HttpRequest, error: Exception) -> HttpResponse:
-            self._note(error)
-            if self.claim and not operation.is_async:  # An event loop must not wait for the database.
-                self.claim.undo(error)
-            try:
-                return on_exception(request, error)
-            except Exception as unhandled:
-                if not self.ignore_error_after_seal(unhandled):
-                    raise
-                return HttpResponse()
-
         # The checks pass their errors to the handler of the operation that they belong to.
-        handled = handle_errors_by(operation, undo_first)
-        run_checks = checks_of(handled)
-        guarded = copy_with_checks(handled, await_checks_and_claim if operation.is_async else run_checks_and_claim)
-        response: HttpResponseBase = (to_sync(run) if operation.is_async else run)(guarded, self.request, **self.kwargs)
+        handled = handle_errors_by(operation, partial(self._undo_and_handle, operation))
+        run: Any = type(operation).run
+        if operation.is_async:
+            run = to_sync(run)
+        check_and_claim = self._await_checks_and_claim if operation.is_async else self._run_checks_and_claim
+        guarded = copy_with_checks(handled, partial(check_and_claim, operation, checks_of(handled)))
+        response: HttpResponseBase = run(guarded, self.request, **self.kwargs)
         if self.claim and operation.is_async and self.exception is not None:
             self.claim.undo(self.exception)
         if isinstance(self.exception, ValidationError):
@@ -118,6 +102,27 @@ class Guard(FrameworkAdapter):
             # after the exception handlers, because one of the project may read the status.
             self.exception.status_code = 400  # type: ignore[attr-defined]
         return self.leave(response)
+
+    def _run_checks_and_claim(self, operation: Operation, checks: Any, request: HttpRequest) -> HttpResponse | None:
+        refusal: HttpResponse | None = checks(request)
+        return refusal or self._claim(operation)
+
+    async def _await_checks_and_claim(
+        self, operation: Operation, checks: Any, request: HttpRequest
+    ) -> HttpResponse | None:
+        refusal: HttpResponse | None = await checks(request)
+        return refusal or await sync_to_async(self._claim)(operation)
+
+    def _undo_and_handle(self, operation: Operation, request: HttpRequest, error: Exception) -> HttpResponse:
+        self._note(error)
+        if self.claim and not operation.is_async:  # An event loop must not wait for the database.
+            self.claim.undo(error)
+        try:
+            return operation.api.on_exception(request, error)
+        except Exception as unhandled:
+            if not self.ignore_error_after_seal(unhandled):
+                raise
+            return HttpResponse()
 
     def _claim(self, operation: Operation) -> HttpResponse | None:
         """Return the recorded response, or None if the function must run."""

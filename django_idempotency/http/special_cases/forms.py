@@ -8,9 +8,7 @@ from typing import Any
 from django.forms import BaseForm, BaseFormSet
 from django.forms.formsets import DELETION_FIELD_NAME
 from django.forms.utils import ErrorList
-from django.http import (
-    HttpRequest,
-)
+from django.http import HttpRequest
 
 from ...core.policy import IdempotencyPolicy, ResolvedPolicy
 from ...core.states import IdempotencyMode
