@@ -50,6 +50,7 @@ __all__ = ["once"]
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
+_Reader = Callable[[Mapping[str, Any]], str]
 
 
 def once(
@@ -93,24 +94,7 @@ def once(
         @wraps(function)
         def protected(*args: Any, **kwargs: Any) -> Any:
             bound = work.signature.bind(*args, **kwargs)
-            arguments = by_name(bound)
-            compared = as_compared(arguments)
-            with outage_reported():
-                principal = read_tenant(arguments)
-                own_key = read_key(arguments)
-            principal = str(principal) if isinstance(principal, UUID) else principal
-            if names_nobody(principal):
-                raise AnonymousScope
-            task = _other_task(task_of(bound), protected, name_in_records)
-            endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, RUN)
-            request = KeyedRequest(
-                build_scope(principal, endpoint),
-                as_key(own_key),
-                Content(RUN, principal, JsonBody(compared)),
-                equivalents=lambda: (
-                    Content(RUN, principal, JsonBody(each)) for each in find_equivalents(arguments, work.signature)
-                ),
-            )
+            request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
             resolved = current().resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)
@@ -127,6 +111,32 @@ def once(
     return protect
 
 
+def _build_request(
+    bound: BoundArguments, protected: Any, name_in_records: str, read_key: _Reader, read_tenant: _Reader
+) -> KeyedRequest:
+    """Return the scope, the key and the content of one call."""
+    arguments = by_name(bound)
+    compared = as_compared(arguments)
+    with outage_reported():
+        principal = read_tenant(arguments)
+        own_key = read_key(arguments)
+    if isinstance(principal, UUID):
+        principal = str(principal)
+    if names_nobody(principal):
+        raise AnonymousScope
+    task = _other_task(task_of(bound), protected, name_in_records)
+    endpoint = endpoint_name(f"{name_in_records}:{task}" if task else name_in_records, None, RUN)
+    signature = bound.signature
+    return KeyedRequest(
+        build_scope(principal, endpoint),
+        as_key(own_key),
+        Content(RUN, principal, JsonBody(compared)),
+        equivalents=lambda: (
+            Content(RUN, principal, JsonBody(each)) for each in find_equivalents(arguments, signature)
+        ),
+    )
+
+
 def _join_caller(policy: ResolvedPolicy, scope: str) -> ResolvedPolicy:
     """A lease must be committed before the work, which is impossible inside the transaction of a caller."""
     if policy.mode is IdempotencyMode.LEASED:
@@ -136,7 +146,7 @@ def _join_caller(policy: ResolvedPolicy, scope: str) -> ResolvedPolicy:
     return policy
 
 
-def _build_tenant_reader(tenant: object, signature: Signature) -> Callable[[Mapping[str, Any]], str]:
+def _build_tenant_reader(tenant: object, signature: Signature) -> _Reader:
     if tenant is not None:
         return build_reader("tenant", tenant, signature)
     if have_tenants_schemas():

@@ -77,24 +77,43 @@ def with_contract(
     if policy.key is None and all(each.get("name", "").lower() != current().HEADER.lower() for each in parameters):
         parameters.append(_describe_key(policy))
     responses = operation.setdefault("responses", {})
-    for name, response in responses.items():
-        if str(name).isdigit() and "$ref" not in response and policy.outcomes.decision(int(name)) is Decision.SEAL:
-            response.setdefault("headers", {}).setdefault("Idempotent-Replayed", _REPLAYED)
+    _describe_replays(responses, policy)
     for status, refusals in _find_refusals(policy).items():
         response = _add_status(responses, status_type(status))
         if "$ref" in response:  # OpenAPI allows nothing beside it.
             continue
-        if not response.get("content"):
-            # The view or a proxy may send this status too, with any body. This type comes first, because generated
-            # clients ask for the first one and parse by it, and no renderer offers problem documents.
-            response["content"] = {"application/json": unknown_body()}
-        response["description"] = response.get("description") or "\n".join(
-            f"- `{each.slug}`: {each.title}." for each in refusals
-        )
-        response["content"].setdefault("application/problem+json", {"schema": problem})
+        _describe_refusals(response, refusals, problem, unknown_body)
         if status in (409, 503):
-            response.setdefault("headers", {}).setdefault("Retry-After", _RETRY_AFTER)
+            _add_response_header(response, "Retry-After", _RETRY_AFTER)
     return {name: _copy(part) for name, part in operation.items()}  # A hook of the project may change what was added.
+
+
+def _describe_replays(responses: dict[Any, Any], policy: ResolvedPolicy) -> None:
+    for status, response in responses.items():
+        if not str(status).isdigit() or "$ref" in response:
+            continue
+        if policy.outcomes.decision(int(status)) is Decision.SEAL:
+            _add_response_header(response, "Idempotent-Replayed", _REPLAYED)
+
+
+def _describe_refusals(
+    response: dict[str, Any],
+    refusals: list[type[errors.IdempotencyError]],
+    problem: dict[str, Any],
+    unknown_body: Callable[[], dict[str, Any]],
+) -> None:
+    if not response.get("content"):
+        # The view or a proxy may send this status too, with any body. This type comes first, because generated
+        # clients ask for the first one and parse by it, and no renderer offers problem documents.
+        response["content"] = {"application/json": unknown_body()}
+    if not response.get("description"):
+        response["description"] = "\n".join(f"- `{each.slug}`: {each.title}." for each in refusals)
+    response["content"].setdefault("application/problem+json", {"schema": problem})
+
+
+def _add_response_header(response: dict[str, Any], name: str, header: dict[str, Any]) -> None:
+    headers = response.setdefault("headers", {})
+    headers.setdefault(name, header)
 
 
 def with_preconditions(
@@ -118,7 +137,7 @@ def with_preconditions(
     for status, response in responses.items():
         if str(status) in ("200", "201") and "$ref" not in response:
             tag = {"description": "The version of the object, for If-Match.", "schema": {"type": "string"}}
-            response.setdefault("headers", {}).setdefault("ETag", tag)
+            _add_response_header(response, "ETag", tag)
     return operation
 
 

@@ -74,6 +74,13 @@ def token_after_answer(owner_token: UUID) -> UUID:
     return uuid5(owner_token, "answered")
 
 
+def _is_expected(error: BaseException | None) -> bool:
+    """Return whether ``error`` only asks to come back later, so that the log needs no traceback of it."""
+    if isinstance(error, NotKnownYet):
+        return True
+    return isinstance(error, IdempotencyError) and bool(error.retry_after)
+
+
 def _was_replaced(driver: object, connection: BaseDatabaseWrapper) -> bool:
     """Return whether Django has closed or replaced this connection of the driver."""
     return driver is not None and driver is not connection.connection
@@ -515,16 +522,13 @@ class PhasedClaim(Claim):
         reason: str = self.explain(self.doubt or error or UnfinishedOperation())
         if not self._has_run:  # A sweeper asks for a review only if it finds its own reason again.
             reason = record.held_reason or reason
-        is_expected = isinstance(error, NotKnownYet) or (isinstance(error, IdempotencyError) and error.retry_after)
-        # A retry may continue at once, unless another system may still be working on a call.
-        end_lease = not needs_review and record.progress is not None and record.progress.open_call is None
-        sweep_after = None if needs_review else 0.0
-        cause = None if is_expected else error
-        self.hold(reason, sweep_after=sweep_after, end_lease=end_lease, cause=cause)
-        wait = self._time_for_sweeper(record)
-        if not end_lease:
-            wait += record.lease_left or 0.0
-        return wait
+        cause = None if _is_expected(error) else error
+        if not needs_review and record.progress is not None and record.progress.open_call is None:
+            # No other system can still be working on a call, so a retry may continue at once.
+            self.hold(reason, end_lease=True, cause=cause)
+            return self._time_for_sweeper(record)
+        self.hold(reason, sweep_after=None if needs_review else 0.0, cause=cause)
+        return self._time_for_sweeper(record) + (record.lease_left or 0.0)
 
     def explain(self, error: BaseException) -> Reason:
         """Return the reason to hold this key with."""

@@ -44,7 +44,8 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
         raise UndecidableCall(f"{name_step(call)} got no answer, and the system takes no keys and cannot be asked")
     if options.resends_first and _would_send(definition, call, now=claim.now(), is_retry=is_retry):
         return False
-    found = _look_up(definition, replace(record, progress=progress), call)
+    record = replace(record, progress=progress)
+    found = _look_up(definition, record, call)
     # The connection may have broken meanwhile. A request cannot go on with a new one, which lacks its tenant.
     now = claim.now() if is_retry else repeat_if_broken(connections[claim.store.alias], claim.store.now)
     is_early = is_retry and now - (call.started_at or 0.0) < definition.stale_after.total_seconds()
@@ -54,19 +55,24 @@ def settle_open_call(claim: PhasedClaim, definition: Definition, *, is_retry: bo
     if isinstance(found, Happened):
         claim.record_call(_with_answer(call, found), progress)
         return False
-
     next_step = decide_next_step(definition, call, now=now, is_retry=is_retry, is_pending=found is not None)
-    if next_step is NextStep.WAIT and found is not None:
-        claim.origin = _blame_resolver(call, found, claim.store.alias)
-        raise found
-    if next_step is NextStep.REVIEW:
-        if found is None:
-            raise refuse_resend(call, options)
-        reason = build_reason(found, progress, _blame_resolver(call, found, claim.store.alias))
-        raise UndecidableCall(f"{reason}; the call may not be sent again") from found
-    if not isinstance(found, NotKnownYet | None):
-        logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=found)
+    if found is not None:
+        _settle_pending(claim, record, call, found, next_step)
+    elif next_step is NextStep.REVIEW:
+        raise refuse_resend(call, options)
     return next_step is NextStep.REVERSE
+
+
+def _settle_pending(claim: PhasedClaim, record: Record, call: Step, error: Exception, next_step: NextStep) -> None:
+    """The resolver cannot tell yet, or has failed. Return only if the call is sent again all the same."""
+    if next_step is NextStep.WAIT:
+        claim.origin = _blame_resolver(call, error, claim.store.alias)
+        raise error
+    if next_step is NextStep.REVIEW:
+        reason = build_reason(error, record.progress, _blame_resolver(call, error, claim.store.alias))
+        raise UndecidableCall(f"{reason}; the call may not be sent again") from error
+    if not isinstance(error, NotKnownYet):
+        logger.error("%s: the resolver has failed, so the call is sent again.", record.id, exc_info=error)
 
 
 def _would_send(definition: Definition, call: Step, *, now: float, is_retry: bool) -> bool:

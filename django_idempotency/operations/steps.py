@@ -305,18 +305,25 @@ class Op:
         if self._compensating:
             # A reversal repeats only its own steps, not those that it reverses.
             others = [step for step in others if step.compensating]
-        if missed := [step.name for step in others if step.name not in self._begun]:
-            if old_paths := [patch for patch, applies in self._patches.items() if not applies]:
-                # Later code may have dropped the ``if``, and then records no patch.
-                misfit = f"the record does not fit the old path of {', '.join(old_paths)}, where op.patched() is False"
-                raise self._insist_on(UnknownCode(misfit))
-            change = OperationChanged(
-                f"the code of {self._progress.operation!r} has changed: it reaches {what} without "
-                f"{', '.join(map(repr, missed))}, which this key has recorded. Was a step renamed, moved or removed?"
-            )
-            raise self._insist_on(change)
+        self._refuse_missed_steps(what, others)
         if not all(step.done for step in others):
             raise OutcomeUnknown from self._claim.doubt
+
+    def _refuse_missed_steps(self, what: str, recorded: list[Step]) -> None:
+        """Refuse code that reaches ``what`` without having passed each recorded step."""
+        missed = [step.name for step in recorded if step.name not in self._begun]
+        if not missed:
+            return
+        old_paths = [patch for patch, applies in self._patches.items() if not applies]
+        if old_paths:
+            # Later code may have dropped the ``if``, and then records no patch.
+            misfit = f"the record does not fit the old path of {', '.join(old_paths)}, where op.patched() is False"
+            raise self._insist_on(UnknownCode(misfit))
+        change = OperationChanged(
+            f"the code of {self._progress.operation!r} has changed: it reaches {what} without "
+            f"{', '.join(map(repr, missed))}, which this key has recorded. Was a step renamed, moved or removed?"
+        )
+        raise self._insist_on(change)
 
     def _refuse_late_reversal(self, now: float) -> None:
         """:raises NeedsReview: the other system may have forgotten a call. It would find nothing to reverse."""

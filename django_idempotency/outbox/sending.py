@@ -61,26 +61,32 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
         message = _take_and_build(alias, row, stored) if isinstance(stored, UnbuiltMessage) else stored
         if message is None:
             return
-        began = time.monotonic()
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
         if message.broker is None or connections[alias].in_atomic_block:
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
             _record(alias, {row: error}, {row: message})
-        elif began < _avoided_until.get(message.broker, 0):
-            return
-        elif patience.spent >= _FOREGROUND_SECONDS:
-            _background().add(alias, row.pk)
         else:
-            [error] = send_within(patience.seconds - patience.spent, [message])
-            if isinstance(error, BrokerUnreachable):
-                _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
-            _record(alias, {row: error}, {row: message})
-            patience.spent += time.monotonic() - began
+            _send_to_broker(alias, row, message, patience)
     except Exception as failure:  # noqa: BLE001
         logger.warning("The task %s (%s) is left to the sweep: %s", row.name, row.pk, error_class(failure))
     if propagated is not None:
         raise propagated
+
+
+def _send_to_broker(alias: str, row: StagedTask, message: Message, patience: Patience) -> None:
+    """Send while the response can wait, and otherwise in the background."""
+    began = time.monotonic()
+    if began < _avoided_until.get(message.broker, 0):
+        return
+    if patience.spent >= _FOREGROUND_SECONDS:
+        _background().add(alias, row.pk)
+        return
+    [error] = send_within(patience.seconds - patience.spent, [message])
+    if isinstance(error, BrokerUnreachable):
+        _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
+    _record(alias, {row: error}, {row: message})
+    patience.spent += time.monotonic() - began
 
 
 def _take_and_build(alias: str, row: StagedTask, unbuilt: UnbuiltMessage) -> Message | None:
