@@ -19,18 +19,10 @@ from .awaiting import awaited, to_async
 from .claims.claim import Claim, HandlerResult, find_current_claim
 from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
 from .conf import current
-from .core.arguments import (
-    as_compared,
-    as_key,
-    build_reader,
-    by_name,
-    find_equivalents,
-    require_parameter,
-    signature_of,
-    task_of,
-)
+from .core.arguments import as_compared, as_key, build_reader, by_name, find_equivalents, require_parameter, task_of
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
+from .core.function_signatures import signature_of
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody

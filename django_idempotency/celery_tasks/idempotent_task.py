@@ -20,8 +20,8 @@ from kombu.exceptions import EncodeError
 from ..claims.claim import find_current_claim
 from ..claims.claiming import outage_reported
 from ..conf import current
-from ..core.arguments import signature_of
 from ..core.errors import IdempotencyError, InProgress, LeaseLost, SilentTooLong
+from ..core.function_signatures import signature_of
 from ..core.policy import MOST_CUT_OFF_RUNS, IdempotencyPolicy, ResolvedPolicy
 from ..core.values.documents import NotStorable
 from ..core.wording import spell_duration

@@ -16,7 +16,7 @@ from django.conf import settings
 from django.core.checks import CheckMessage
 from django.urls import get_resolver
 
-from ..core.arguments import signature_of
+from ..core.function_signatures import signature_of
 from ..core.values.classes import can_rebuild, is_pydantic
 from ..core.values.codec import KEPT_IN_CLASSES
 from ..core.values.money import find_money_type

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, timezone
 from decimal import MAX_PREC, Context, Decimal
 from functools import partial
-from inspect import BoundArguments, Parameter, Signature, signature
+from inspect import BoundArguments, Parameter, Signature
 from itertools import combinations, islice
 from string import Formatter
 from typing import Any
@@ -305,23 +304,3 @@ def _refuse_address(field_name: str, show: Callable[[object], str], value: objec
             f"{{{field_name}}} is a method, a marker or an object without a text, so each retry would have another "
             "key. Pass a value, and write an item of a dictionary as {order[id]}."
         )
-
-
-def signature_of(function: Callable[..., Any]) -> Signature:
-    """Return a signature, even if an annotation names something that is imported only under ``TYPE_CHECKING``."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return signature(function, annotation_format=Format.FORWARDREF)
-    return signature(function)
-
-
-def find_misfit(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> str | None:
-    """Return why the signature of a function does not take these arguments, or None."""
-    try:
-        signature_of(function).bind(*args, **kwargs)
-    except TypeError as error:
-        return str(error)
-    except ValueError:  # It has no signature, as what async_to_sync() returns.
-        return None
-    return None

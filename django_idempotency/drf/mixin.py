@@ -13,7 +13,7 @@ from django.views import View
 from rest_framework.request import Request
 from rest_framework.views import APIView
 
-from ..core.arguments import find_misfit
+from ..core.function_signatures import find_misfit
 from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy
 from ..http.bodies import keep_readable
 from ..http.layers import layers_of

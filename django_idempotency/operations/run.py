@@ -8,9 +8,9 @@ from copy import deepcopy
 from typing import Any
 
 from ..conf import current
-from ..core.arguments import find_misfit
 from ..core.contexts import contextmanager
 from ..core.errors import NeedsReview, OutcomeUnknown
+from ..core.function_signatures import find_misfit
 from ..core.progress import Progress, StepKind
 from ..core.values.codec import as_stored
 from ..core.values.documents import NotStorable

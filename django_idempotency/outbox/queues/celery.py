@@ -17,7 +17,7 @@ from kombu import serialization
 from kombu.exceptions import EncodeError, SerializerNotInstalled
 from kombu.utils import json
 
-from ...core.arguments import signature_of
+from ...core.function_signatures import signature_of
 from ...notices import warn_once
 from .. import celery_brokers
 from ..celery_messages import capture, find_countdown, mark_as_kept, may_capture_before_commit

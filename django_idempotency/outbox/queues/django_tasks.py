@@ -8,7 +8,7 @@ from typing import Any
 
 from django.utils.module_loading import import_string
 
-from ...core.arguments import signature_of
+from ...core.function_signatures import signature_of
 from .base import DJANGO, Message, complete_kwargs
 
 # They need no broker, and in another thread the last one would need its own connection to the database.
