@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import celery_messages
 from .errors import BrokerUnreachable
-from .queues import Producers
+
+if TYPE_CHECKING:  # At run time, this would take the import lock of queues.base before that of its package.
+    from .queues.base import Producers
 
 _SOCKET_TIMEOUT = 10.0
 _REDIS = {"socket_timeout": _SOCKET_TIMEOUT, "socket_connect_timeout": _SOCKET_TIMEOUT}
