@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import cache, partial
@@ -18,6 +18,7 @@ from django.utils.dateparse import parse_duration
 from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
+from .core.deprecation import warn
 from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
@@ -283,6 +284,15 @@ SETTINGS: dict[str, Setting] = {
     ),
 }
 
+# The settings that only format 1 had. For each: a present setting that takes the same values, and what to use instead.
+_FORMER_SETTINGS = {
+    "COUNTS_RETENTION": (SETTINGS["RETENTION"], "the default of 14 days, and PROMETHEUS for a longer history"),
+    "DETACH_TIMEOUT": (SETTINGS["RETENTION"], "the default of one minute"),
+    "REPLAYED_HEADER": (SETTINGS["HEADER"], "the header Idempotent-Replayed"),
+    "STRICT_KEYS": (SETTINGS["REQUIRED"], "the field key of a policy"),
+    "TOMBSTONES": (SETTINGS["RETENTION"], "a longer RETENTION, or REFUSE_LATE"),
+}
+
 
 def problems() -> list[tuple[str, str]]:
     """Return every fault of ``settings.IDEMPOTENCY`` as (message, hint)."""
@@ -299,8 +309,6 @@ def current() -> Settings:
     if faults:
         raise ImproperlyConfigured(" ".join(f"{message} {hint}" for message, hint in faults))
     if "TOMBSTONES" in values:
-        from .compat.settings import SettingsWithTombstones
-
         return SettingsWithTombstones(values)
     return Settings(values)
 
@@ -315,9 +323,7 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     for name, value in configured.items():
         setting = SETTINGS.get(name)
         if setting is None:
-            from .compat.settings import find_setting
-
-            setting = find_setting(name)
+            setting = _find_former_setting(name)
         if setting is None:
             nearest = get_close_matches(str(name).upper(), SETTINGS, n=1)
             hint = f"Did you mean {nearest[0]!r}?" if nearest else f"Known: {', '.join(sorted(SETTINGS))}."
@@ -332,6 +338,15 @@ def _read(*, may_import: bool) -> tuple[dict[str, Any], list[tuple[str, str]]]:
         fault = f"IDEMPOTENCY['RETENTION'] ({spell_duration(usual)}) exceeds MAX_RETENTION ({spell_duration(longest)})."
         faults.append((fault, "Raise MAX_RETENTION."))
     return values, faults
+
+
+def _find_former_setting(name: str) -> Setting | None:
+    """Return the former setting of this name, with a warning. None if there never was one."""
+    if name not in _FORMER_SETTINGS:
+        return None
+    pattern, successor = _FORMER_SETTINGS[name]
+    warn(f"IDEMPOTENCY[{name!r}]", successor)
+    return Setting(None, pattern.validate, f"It is deprecated. Use {successor} instead.", kind=type(pattern.default))
 
 
 class Settings:
@@ -366,6 +381,19 @@ class Settings:
                 raise ImproperlyConfigured(str(error)) from error
             policy.derived[self] = resolved
         return resolved
+
+
+class SettingsWithTombstones(Settings):
+    """Keeps each record for as long as its tombstone would have refused the key. A late retry is replayed."""
+
+    def __init__(self, values: dict[str, Any]) -> None:
+        self._without = Settings(values)
+        self._longer: timedelta = values["TOMBSTONES"]
+        super().__init__(values | {name: values[name] + self._longer for name in ("RETENTION", "MAX_RETENTION")})
+
+    def resolve(self, policy: IdempotencyPolicy) -> ResolvedPolicy:
+        resolved = self._without.resolve(policy)
+        return replace(resolved, retention=resolved.retention + self._longer)
 
 
 def _forget(*, setting: str, **_: object) -> None:

@@ -11,6 +11,8 @@ import signal
 import time
 from pathlib import Path
 
+from .core.deprecation import warn
+
 __all__ = ["FailpointReached"]
 
 OF_A_REQUEST = (
@@ -67,8 +69,6 @@ def arm(specification: str) -> None:
         point, _, rest = entry.strip().partition(":")
         action, _, path = rest.partition("@")
         if point == "after_batch":
-            from .compat.deprecation import warn
-
             point = "after_chunk"
             warn("The failpoint after_batch", point)
         if point.partition("/")[0] not in POINTS or action not in _ACTIONS:

@@ -8,6 +8,7 @@ from uuid import UUID
 
 from django.dispatch import Signal
 
+from .core.deprecation import warn
 from .core.request_outcomes import RequestOutcome
 from .monitoring import tracing
 
@@ -49,9 +50,10 @@ def report(
 def __getattr__(name: str) -> type[RequestOutcome]:
     if name != "Counted":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from .compat.signals import former_outcomes
-
-    return former_outcomes()
+    warn("Counted", "RequestOutcome (SWEPT_NEEDS_REVIEW for SWEPT_LEFT, and endpoint for route in receivers)")
+    # Not an enumeration of its own: Django compares senders by identity.
+    RequestOutcome.SWEPT_LEFT = RequestOutcome.SWEPT_NEEDS_REVIEW  # type: ignore[attr-defined]
+    return RequestOutcome
 
 
 __all__ = ["RequestOutcome", "counted"]

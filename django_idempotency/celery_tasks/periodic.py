@@ -13,6 +13,7 @@ from celery.signals import worker_process_shutdown, worker_shutting_down
 from django.db import connections
 
 from ..conf import current
+from ..core.deprecation import warn
 from ..monitoring import counting
 from ..recovery import sweeping
 from ..recovery.in_celery import find_time_limit, note_shutdown, sweep_in_task
@@ -67,8 +68,6 @@ def sweep(database: str | None = None, limit: int = 1000) -> dict[str, dict[str,
     :raises RuntimeError: a sweep failed on one of the databases. The others were swept.
     """
     if isinstance(database, int):
-        from ..compat.deprecation import warn
-
         warn("The limit as the first argument of sweep", "limit=...")
         database, limit = None, database
     databases = 1 if database else len(current().DATABASES)

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import ceil
 from time import monotonic, sleep
+from typing import NoReturn
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
@@ -24,6 +25,7 @@ from ..core.errors import (
     Held,
     IdempotencyError,
     InProgress,
+    KeyReused,
     StoreUnavailable,
     TooLate,
     build_key_reused,
@@ -41,7 +43,7 @@ from ..core.fingerprint import (
     OpaqueBody,
     fingerprint,
 )
-from ..core.headers import PACKED_BY
+from ..core.headers import PACKED, PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
@@ -389,13 +391,16 @@ def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Repla
     if record.response is None:
         return None
     if record.fingerprint_scheme == SCHEME_OF_FORMAT_1:
-        from ..compat.records.rules import note_packing
-
-        return Replay(note_packing(record.response, attempt.policy))
+        return Replay(_note_packing(record.response, attempt.policy))
     response = record.response
     if PACKED_BY in dict(response.headers):
         response = load_hook(UNPACK_BY_OPERATION)(response, attempt.policy)
     return Replay(response, record.mode is IdempotencyMode.PHASED)
+
+
+def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> RecordedResponse:
+    """Return the response as it would be stored now. Format 1 did not note that a codec had packed the body."""
+    return replace(response, headers=(*response.headers, PACKED)) if policy.body_codec else response
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
@@ -406,9 +411,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     """
     row, scheme = attempt.row, record.fingerprint_scheme
     if scheme == SCHEME_OF_TOMBSTONES:
-        from ..compat.records.rules import refuse_expired
-
-        refuse_expired()
+        _refuse_expired()
     if (record.scope, record.key) != (row.scope, row.key):
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
     if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
@@ -427,6 +430,13 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     if record.fingerprint not in digests:
         exact_part = _name_exact_part(request, attempt.policy.fingerprint)
         raise build_key_reused(is_unfinished=record.response is None, exact_part=exact_part)
+
+
+def _refuse_expired() -> NoReturn:
+    """Refuse the key of a tombstone, with the status that format 1 gave it."""
+    error = KeyReused()
+    error.detail = "This key was used before, and its record has expired. Find out its outcome by other means."
+    raise error
 
 
 def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | None:

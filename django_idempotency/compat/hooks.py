@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from ..conf import current
+from ..core.deprecation import warn
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
-from .deprecation import warn
 
 _POLICY = "_idempotency_policy_of_key"
 _NEW = "get_idempotency_key(request, policy)"

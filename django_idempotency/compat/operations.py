@@ -7,12 +7,12 @@ from typing import Any
 from ..claims.claiming import KeyedRequest
 from ..conf import current
 from ..core.arguments import as_compared
+from ..core.deprecation import warn
 from ..core.fingerprint import Content, JsonBody
 from ..core.keys import check_key
 from ..core.scope import build_scope, endpoint_name
 from ..functions import run_under_key
 from ..operations import Answer, Operation
-from .deprecation import warn
 
 
 def run_operation(operation: Operation, scope: str, key: str, parameters: dict[str, Any]) -> Answer:

@@ -10,13 +10,14 @@ from typing import Any, TypeVar
 Class = TypeVar("Class", bound=type)
 
 
-def former_field(name: str) -> Callable[[Class], Class]:
-    """:param name: one of ``compat.fields.FIELDS``. As a positional argument, it follows the present fields."""
+def former_field(
+    name: str, *, translate: Callable[..., dict[str, Any]], read: Callable[[Any], object]
+) -> Callable[[Class], Class]:
+    """As a positional argument, the former field follows the present fields.
 
-    def load() -> Any:
-        from ..compat.fields import FIELDS
-
-        return FIELDS[name]
+    :param translate: turns the arguments of the class into those that it takes now.
+    :param read: returns the value of the former field for an instance.
+    """
 
     def decorate(cls: Any) -> Any:
         init = cls.__init__
@@ -27,12 +28,12 @@ def former_field(name: str) -> Callable[[Class], Class]:
         def translate_and_init(self: Any, *args: Any, **kwargs: Any) -> None:
             if name in kwargs or len(args) == len(names):
                 positional = dict(zip(names, args, strict=False))
-                kwargs = load().translate(**positional, **kwargs)
+                kwargs = translate(**positional, **kwargs)
                 args = ()
             init(self, *args, **kwargs)
 
         cls.__init__ = translate_and_init
-        setattr(cls, name, property(lambda self: load().read(self)))
+        setattr(cls, name, property(read))
         return cls
 
     return decorate

@@ -13,11 +13,13 @@ a stale claim has no operation (``recovery.settling``), and if a person decides 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
+from typing import Any
 
+from .deprecation import warn
 from .former_fields import former_field
 
 
@@ -31,7 +33,20 @@ RELEASED_STATUSES = frozenset({400, 401, 403, 404, 405, 406, 408, 412, 413, 415,
 routing, throttling, locks and preconditions (RFC 9110, RFC 4918, RFC 6585, RFC 8470)."""
 
 
-@former_field("release")
+def _translate_release(release: Collection[int], **others: Any) -> dict[str, Any]:
+    warn("OutcomeRules.release", "by_status")
+    # It replaced the default statuses, so those that it leaves out are recorded.
+    decisions = dict.fromkeys(RELEASED_STATUSES, Decision.SEAL) | dict.fromkeys(release, Decision.RELEASE)
+    return others | {"by_status": {**decisions, **others.get("by_status", {})}}
+
+
+def _read_release(rules: OutcomeRules) -> frozenset[int]:
+    warn("OutcomeRules.release", "by_status")
+    named = {*RELEASED_STATUSES, *rules.by_status}
+    return frozenset(status for status in named if rules.by_status.get(status) is not Decision.SEAL)
+
+
+@former_field("release", translate=_translate_release, read=_read_release)
 @dataclass(frozen=True, eq=False)  # Mappings and callables cannot be hashed.
 class OutcomeRules:
     """Decides whether a response is recorded for retries (SEAL), or lets a retry run the view again (RELEASE).

@@ -1,4 +1,4 @@
-"""Closures, compiled code and the stack.
+"""Closures and compiled code.
 
 A replay must not skip a decorator that checks access. Without ``functools.wraps``, only its closure leads to the view;
 with it, only its globals say whose it is.
@@ -6,8 +6,8 @@ with it, only its globals say whose it is.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
-from inspect import currentframe, unwrap
+from collections.abc import Iterable, Iterator
+from inspect import unwrap
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -61,20 +61,3 @@ def has_name(functions: Iterable[Any], name: str) -> bool:
 def calls_super(function: FunctionType) -> bool:
     # Datadog replaces its code, but not its free variables.
     return "super" in function.__code__.co_names or "__class__" in function.__code__.co_freevars
-
-
-def stack_level_outside(packages: Collection[str]) -> int:
-    """Return the caller's ``stacklevel`` for a warning at the nearest line outside these packages.
-
-    Python hides a DeprecationWarning by the module of that line, and has ``skip_file_prefixes`` only from 3.12 on.
-    """
-    level = 1
-    frame = currentframe()
-    while frame is not None and frame.f_back is not None:
-        frame = frame.f_back
-        package = frame.f_globals.get("__name__", "").partition(".")[0]
-        if package not in packages:
-            break
-        if "importlib._bootstrap" not in frame.f_code.co_filename:  # warn() does not count these.
-            level += 1
-    return level

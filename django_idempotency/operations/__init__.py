@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from ..core.deprecation import warn
 from ..core.lazy_modules import import_export
 
 __all__ = [
@@ -59,8 +60,6 @@ else:
 
     def __getattr__(name: str) -> object:
         if name == "Misused":
-            from ..compat.deprecation import warn
-
             warn("Misused", "MisusedOperation")
             name = "MisusedOperation"
         return import_export(__name__, name, _EXPORTS)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from uuid import UUID
+
 from ..core.keys import framed_digest, uuid8
 
 _PURPOSE = "django-idempotency derived key 1"
@@ -28,3 +30,11 @@ def derive_key(scope: str, key: str, step: str, *, hexadecimal: bool = False, na
     if hexadecimal:
         return digest.hex()
     return str(uuid8(digest))
+
+
+def derive_key_of_format_1(scope: str, key: str, step: str) -> str:
+    """Return the derived key of a record of format 1, in which byte 8 may be even."""
+    octets = bytearray.fromhex(derive_key(scope, key, step, hexadecimal=True))[:16]
+    octets[6] = octets[6] & 0x0F | 0x80
+    octets[8] = octets[8] & 0x3F | 0x80
+    return str(UUID(bytes=bytes(octets)))

@@ -38,7 +38,7 @@ from .answers import (
 from .calls import attempt_call, refuse_transactions
 from .claim import PhasedClaim
 from .definitions import CallOptions, Definition, UnknownCode
-from .derivation import derive_key
+from .derivation import derive_key, derive_key_of_format_1
 from .hold_reasons import MisusedOperation, OutOfTime, UndecidableCall, name_step
 from .hooks import BeforeSeal
 from .open_calls import may_send_again, overdue
@@ -120,8 +120,6 @@ class Op:
             return recorded.key
         namespace = self._progress.terms.get(NAMESPACE)
         if namespace is None and row.fingerprint_scheme == SCHEME_OF_FORMAT_1:
-            from ..compat.records.rules import derive_key_of_format_1
-
             return derive_key_of_format_1(row.scope, row.key, step)
         return derive_key(row.scope, row.key, step, namespace=namespace)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.models import Case, CharField, Func, Q, Value, When
 
-from ..core.causes import Cause, prefix_of
+from ..core.causes import OLD_WORDINGS, Cause, prefix_of
 from .ages import needs_review
 from .backlog_sql import SYSTEM_NAME
 from .dialects import Now
@@ -14,8 +14,6 @@ from .dialects import Now
 
 def cause_of_claim() -> Case:
     """Return the value of the ``Cause`` of a claim in flight."""
-    from ..compat.records.reasons import match_old_reasons
-
     # A sweeper records beforehand that it was killed. That is true only once its lease has expired.
     is_being_swept = Q(held_reason__startswith=prefix_of(Cause.SWEEPER_KILLED)) & ~needs_review()
     has_not_failed = Q(held_reason__isnull=True) | is_being_swept
@@ -23,9 +21,20 @@ def cause_of_claim() -> Case:
         When(has_not_failed, lease_expires_at__gt=Now(), then=Value(Cause.RUNNING.value)),
         When(held_reason__isnull=True, then=Value(Cause.WORKER_GONE.value)),
         *[When(held_reason__startswith=prefix_of(cause), then=Value(cause.value)) for cause in Cause],
-        *match_old_reasons(),
+        *_match_old_reasons(),
         default=Value(Cause.OTHER.value),
     )
+
+
+def _match_old_reasons() -> list[When]:
+    """Return the cases for the reasons of releases up to 0.3, which have only a text."""
+    cases = []
+    for beginning, part, cause in OLD_WORDINGS:
+        matches = Q(held_reason__startswith=beginning)
+        if part:
+            matches &= Q(held_reason__contains=part)
+        cases.append(When(matches, then=Value(cause.value)))
+    return cases
 
 
 def system_of_claim() -> Func:

@@ -8,7 +8,7 @@ from copy import copy
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.registry import Collector
 
-from django_idempotency.compat.deprecation import warn
+from django_idempotency.core.deprecation import warn
 from django_idempotency.monitoring import prometheus
 
 __all__ = ["registry"]

@@ -46,8 +46,3 @@ def test_a_method_that_calls_super_is_told_from_one_that_does_not():
 
     assert python.calls_super(Child.copy)
     assert not python.calls_super(lambda self: None)
-
-
-def test_the_stack_level_skips_the_frames_of_the_named_packages():
-    assert python.stack_level_outside([]) == 1
-    assert python.stack_level_outside(["tests"]) == 2

@@ -19,4 +19,8 @@ MAY_FAIL: dict[str, tuple[Reason, str]] = {
         Reason.CORRECTED_RESULT,
         "Its view writes and returns 400, and it allows no warning that names the view.",
     ),
+    "tests/packages/internals/test_python.py::test_the_stack_level_skips_the_frames_of_the_named_packages": (
+        Reason.PRIVATE_NAME,
+        "stack_level_outside has moved from internals/python.py to core/deprecation.py.",
+    ),
 }

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum
 
-from django_idempotency.compat.deprecation import warn
 from django_idempotency.conf import current
+from django_idempotency.core.deprecation import warn
 from django_idempotency.monitoring.broken_clients import find_signs
 from django_idempotency.monitoring.history import totals
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from django_idempotency.compat.deprecation import warn
+from django_idempotency.core.deprecation import warn
 from django_idempotency.monitoring.reconciling import Reconciliation
 
 __all__ = ["Reconciliation"]
