@@ -1,4 +1,7 @@
-"""The store of the keys. No other package knows the layout of its table."""
+"""The store of the keys: the SQL that claims, seals and releases a record on each database.
+
+Other folders know its table too. Several query it through the model, and ``retention/`` manages its partitions.
+"""
 
 from __future__ import annotations
 
