@@ -2,7 +2,8 @@
 
 from .clients import APIClient, AsyncClient, Client
 from .operations import recover_operations, run_operation
-from .retry_safety import NotTriedWarning, Report, RetrySafety
+from .retry_safety import NotTriedWarning, RetrySafety
+from .trial import Report
 
 __all__ = [
     "APIClient",

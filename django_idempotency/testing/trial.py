@@ -1,0 +1,394 @@
+"""The attempts of one check of ``RetrySafety``, and the advice for each fault that they show."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
+from functools import partial
+from itertools import zip_longest
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NoReturn
+from uuid import UUID, uuid4
+
+from django.core import mail
+from django.db.models import F
+from rest_framework.test import APIClient
+
+from .. import failpoints
+from ..conf import current
+from ..core.contexts import contextmanager
+from ..http.responses import REPLAYED
+from ..signals import counted
+from ..storage.ages import claims_in_flight
+from .lost_answers import LostAnswers
+from .lost_commits import losing_commits
+from .operations import usable_databases
+from .sending import Request, client_of, encode, send_in_threads, send_in_workers, why_one_connection
+from .voids import try_void
+
+
+@dataclass
+class Report:
+    """What was tried, and what was not. ``str()`` returns it as text."""
+
+    endpoint: str
+    tried: list[str] = field(default_factory=list)
+    """Each attempt, with the status of its response and the number of effects so far."""
+    not_tried: list[str] = field(default_factory=list)
+    """What could still go wrong, and how to try it."""
+
+    def __str__(self) -> str:
+        lines = [f"Sent to {self.endpoint} under one Idempotency-Key:"]
+        lines += [f"  - {each}" for each in self.tried]
+        if self.not_tried:
+            lines.append("Not tried:")
+            lines += [f"  - {each}" for each in self.not_tried]
+        return "\n".join(lines)
+
+
+@dataclass
+class Trial:
+    """Sends the attempts, and reports the result of each."""
+
+    request: Request
+    client: APIClient
+    effects: Callable[[], int]
+    outside: Callable[[], int] | None
+    kill: bool
+
+    def __post_init__(self) -> None:
+        self.effects_before = self.effects()
+        self.report = Report(f"{self.request.method} {self.request.url}")
+        self.calls = LostAnswers(self.effects, self._count_outside)
+        self.obstacles: list[str] = []
+        """What could not be tried, although the arguments ask for it."""
+
+    def try_from_scratch(self, sent: Callable[[], Sequence[object]]) -> None:
+        """Run the request twice on databases that forget it, and compare what it sends."""
+        __tracebackhide__ = True
+        # Other systems remember these runs, and the later attempts must be new to them.
+        request = self._with_new_key()
+        self.calls.has_earlier_runs = True
+        runs = []
+        for what in ("the request under a key of its own, whose commits are lost", "that request from scratch"):
+            with losing_commits():
+                earlier = len(sent())
+                self._note(what, [request.send(self.client)])
+                runs.append(list(sent())[earlier:])
+        for first, again in zip_longest(*runs):
+            if first != again:
+                self._fail(f"After lost commits, a call differs: first {first!r}, then {again!r}.", _DERIVE)
+        if not runs[0]:
+            self.obstacles.append("calls that differ after lost commits: sent() has returned no new call")
+        self.effects_before = self.effects()
+
+    def try_attempts(self, at_once: int) -> None:
+        """Send the request until there is a response: first it fails, then it arrives several times, then again."""
+        __tracebackhide__ = True
+        if self.kill:
+            self._kill_workers()
+        outside_counts = [self._count_outside()]
+        # What a worker sends to others is not counted here. So if workers send the rest, this process fails twice.
+        failures = 2 if self.kill else 1
+        for _ in range(failures):
+            self._fail_before_commit()
+            outside_counts.append(self._count_outside())
+        for name, why in self.calls.doubts.items():
+            self.obstacles.append(f"a lost answer to the call {name!r}: {why}")
+        responses = self._send_at_once(at_once)
+        if self.effects() == self.effects_before and all(each.status_code in (409, 503) for each in responses):
+            # A busy database can turn them all away, and then there is nothing to replay yet.
+            self.obstacles.append("a race that one request wins: all were told to retry. Run the check again")
+            _let_leases_expire()
+            responses.append(self._send())
+            self._note("the same request, alone", responses[-1:])
+        outside_counts.append(self._count_outside())
+        again = self._send()
+        self._note("the same request, as if no response had arrived", [again])
+        self._judge([*responses, again])
+        if self._count_outside() > outside_counts[-1]:
+            self._fail(
+                "A replay sends mails or calls another system.",
+                "Do it in the handler. Decorators above the protection, dispatch and finalize_response run each time.",
+            )
+        at_start, after_first_run, after_second_run = outside_counts[:3]
+        if at_start < after_first_run < after_second_run:
+            self._fail(
+                "The view sends mails or calls another system. Its first attempt was rolled back, and it did so again.",
+                "Do it in transaction.on_commit, or in an operation, which records its calls.",
+            )
+
+    def try_voids(self) -> None:
+        __tracebackhide__ = True
+        for name in self.calls.reversible:
+            try:
+                has_run = try_void(partial(self._with_new_key().send, self.client), name)
+            except Exception as error:  # noqa: BLE001 - the cause of the failure
+                self.calls.error = error
+                self._fail(f"After the call {name!r} has lost its answer, the void fails: {error!r}", _MEND_VOID)
+            if has_run:
+                self.report.tried.append(f"the request under a new key, whose void has run after the call {name!r}")
+            else:
+                self.obstacles.append(
+                    f"the void for the call {name!r}: a second request did not get that far. Use recover_operations()"
+                )
+
+    def _with_new_key(self) -> Request:
+        return replace(self.request, headers={**self.request.headers, current().HEADER: str(uuid4())})
+
+    def try_wrong_signature(self) -> None:
+        __tracebackhide__ = True
+        if self.request.sign is None:
+            return
+        other = replace(self.request, body='{"retry_safety": "another body"}').with_signature()
+        response = replace(self.request, headers=other.headers, sign=None).send(self.client)
+        self._note("the same request with the signature of another body", [response])
+        if REPLAYED in response or not 400 <= response.status_code < 500:
+            self._fail(
+                "A wrong signature was not refused.",
+                "Set verify in the policy, and let it return False for a wrong signature. A replay skips the view.",
+            )
+
+    def try_other_body(self, data: Any, other_data: Any, format: str) -> None:
+        __tracebackhide__ = True
+        if other_data is None and isinstance(data, Mapping):
+            other_data = {**data, "retry_safety": "another body"}
+        if other_data is None:
+            self.report.not_tried.append("another body under the same key: pass other_data")
+            return
+        if other_data == data:  # The policy compares only the key.
+            return
+        body, _ = encode(other_data, format)
+        request = replace(self.request, body=body)
+        response = request.send(self.client)
+        self._note("another body", [response])
+        is_same_event = request.sign is not None and REPLAYED in response
+        if response.status_code != 422 and not is_same_event:
+            self._fail("Another body under the same key was not refused with 422.", _COMPARE)
+
+    def try_other_callers(self, user: Any, stranger: Any, headers: Any) -> None:
+        __tracebackhide__ = True
+        if stranger is not None:
+            self._try_other_caller(self.request, stranger)
+        if headers is not None:
+            self._try_other_caller(replace(self.request, headers=headers), user)
+        elif stranger is None and user is None:
+            self.report.not_tried.append("another caller with the same key: pass user and other_user")
+        elif stranger is None:
+            self.obstacles.append("another caller with the same key, because no user could be created: pass other_user")
+
+    def _try_other_caller(self, request: Request, user: Any) -> None:
+        __tracebackhide__ = True
+        with _collect_lookups() as looked_up:
+            response = request.send(client_of(user))
+        self._note("the same request from another caller", [response])
+        if REPLAYED in response:
+            self._fail(
+                "Another caller got the response of the first one.",
+                "The scope in the policy must be different for each caller. If the headers name the caller, pass "
+                "other_headers, and no user.",
+            )
+        if not looked_up:
+            self.obstacles.append(
+                f"another caller with the same key, because ours got {response.status_code} before it was looked up: "
+                "pass other_user or other_headers of somebody who may use the endpoint"
+            )
+
+    def _send(self) -> Any:
+        return self.request.send(self.client)
+
+    def _fail_before_commit(self) -> None:
+        """Interrupt the request after each call that it makes, and then before its last COMMIT."""
+        __tracebackhide__ = True
+        while True:
+            failpoints.arm("before_seal:raise")
+            try:
+                with self.calls.losing() as lost:
+                    response = self._send()
+            finally:
+                failpoints.arm("")
+            if response.status_code < 500:
+                what = "the request"
+            elif lost:
+                what = f"the request, which fails after the call {lost[0]!r}"
+            else:
+                what = "the request, which fails after its effect and before its COMMIT"
+            self._note(what, [response])
+            _let_leases_expire()
+            if self.calls.doubled:
+                self._fail(f"The call {self.calls.doubled[0]!r} was sent again, and taken for a new one.", _SEND_KEY)
+            for name, fault in self.calls.wrong_resolvers.items():
+                self._fail(f"The resolver of the call {name!r} {fault}.", _MEND_RESOLVER)
+            while self.calls.resolved:
+                self.report.tried.append(f"the call {self.calls.resolved.pop(0)!r} has got the result of its resolver")
+            if not lost:
+                return
+
+    def _kill_workers(self) -> None:
+        """Kill a worker at each failpoint that the request reaches before its last COMMIT."""
+        with TemporaryDirectory() as folder:
+            # Each failpoint kills the process that creates its file. The next process gets further.
+            armed = ",".join(f"{point}:kill@{folder}/{point}" for point in _BEFORE_COMMIT)
+            killed_at: list[str] = []
+            while "after_seal" not in killed_at:
+                (response,) = send_in_workers(self._send, 1, armed)
+                _let_leases_expire()
+                if response is not None:
+                    self._note("the request, to a worker", [response])
+                    break
+                killed_at += (each.name for each in Path(folder).iterdir() if each.name not in killed_at)
+                self._note(f"the request, to a worker that is killed at {killed_at[-1]}", [None])
+                if killed_at[-1] == "before_call_started":
+                    self._fail_before_commit()  # Here, because a fake would forget what a worker has sent to it.
+
+    def _send_at_once(self, count: int) -> list[Any]:
+        if self.kill:
+            survivors = send_in_workers(self._send, count, "after_commit:kill")
+            self._note(f"the same request, to {count} workers at once, each killed if it commits", survivors)
+            return [each for each in survivors if each is not None]
+        if count <= 1:
+            self.report.not_tried.append("equal requests at once: at_once is 1")
+        elif why_one_connection():
+            self.obstacles.append(f"equal requests at once: {why_one_connection()}")
+        else:
+            responses = send_in_threads(self._send, count)
+            self._note(f"the same request, {count} times at once", responses)
+            return responses
+        responses = [self._send()]
+        self._note("the same request", responses)
+        return responses
+
+    def _judge(self, responses: Sequence[Any]) -> None:
+        __tracebackhide__ = True
+        effects = self.effects() - self.effects_before
+        last = responses[-1]
+        advice = _SEPARATE if any(REPLAYED in each for each in responses) else _PROTECT
+        if effects > 1:
+            self._fail(f"One request has {effects} effects.", advice)
+        if 400 <= last.status_code < 500 and REPLAYED in last:
+            # A recorded refusal, such as a decline, is no fault. But it does not show what a success would do.
+            advice = _SUCCEED + _CLEAN_UP if self.kill else _SUCCEED
+            self._fail(f"It refuses the request, and replays that: {_explain(last)}", advice, "could not be checked")
+        if last.status_code >= 400:
+            if effects:
+                advice = _PROTECT
+            elif self.kill:
+                advice = _CORRECT + _CLEAN_UP
+            else:
+                advice = _CORRECT
+            cause = repr(self.calls.error) if self.calls.error else _explain(last)
+            self._fail(f"No retry succeeds: {cause}", advice)
+        if effects < 1:
+            self._fail("The request succeeds, and effects() is as before.", _COUNT)
+        bodies = {each.getvalue() for each in responses if each.status_code < 400}
+        if len(bodies) > 1:
+            self._fail("The retry got another response than the first attempt.", advice)
+        if REPLAYED not in last:
+            # Its first attempt could not be made to fail, so the requests at once were no race for a new key.
+            self._fail("The retry did not get a recorded response, so requests at once may run twice.", _PROTECT)
+
+    def _note(self, what: str, responses: Sequence[Any]) -> None:
+        came_back = ", ".join(map(_summarize, responses))
+        self.report.tried.append(f"{what}: {came_back}. Effects: {self.effects() - self.effects_before}")
+
+    def _count_outside(self) -> int:
+        count = len(getattr(mail, "outbox", ()))
+        if self.outside:
+            count += self.outside()
+        return count
+
+    def _fail(self, fault: str, advice: str, verdict: str = "is not safe to retry") -> NoReturn:
+        __tracebackhide__ = True
+        message = f"{self.report.endpoint} {verdict}. {fault}\n{self.report}\n{advice}"
+        raise AssertionError(message) from self.calls.error
+
+
+_PROTECT = "Protect the view: add IdempotencyMixin, idempotent or idempotent_view."
+_SEPARATE = (
+    "The view is protected, and commits its effect separately from the record of the key. Does it write to another "
+    "database, in another thread, or call commit()?"
+)
+_SEND_KEY = (
+    "Send the key that op.call passes to its function. If you do, let your fake of the other system answer a known key "
+    "as it did before, and let outside count what it has done."
+)
+_MEND_RESOLVER = (
+    "Let it look for record.progress.open_call.key, and let your fake of the other system answer that look-up too."
+)
+_MEND_VOID = "A void gets the parameters of its operation, must handle each op.open_call, and returns op.finish(...)."
+_DERIVE = (
+    "The other system would refuse it, or act twice. Send the key that op.call passes, and a reference from "
+    "op.derived_key(): no serial id, random value or time. Let sent() return every call, repeated ones too."
+)
+_COMPARE = (
+    "Let the policy compare what matters. If it does, pass other_data that differs in that, or data itself if it "
+    "compares only the key. If the body is signed, pass sign."
+)
+_COUNT = (
+    "Let effects() count what the request creates. If the view shows a form again, send what the form accepts: a form "
+    "with errors has status 200 too."
+)
+_CORRECT = (
+    "Send a request that the endpoint accepts. If the status is 500, read the log. A view that catches a database "
+    "error needs an atomic() block around the statement."
+)
+_SUCCEED = "Send a request that succeeds."
+_CLEAN_UP = (
+    " If the check succeeds without kill=True, a killed worker leaves something behind: it runs no except and no "
+    "finally. So a lock needs a time limit."
+)
+
+_BEFORE_COMMIT = (
+    "before_claim",
+    "after_claim",
+    "before_phase",
+    "before_phase_commit",
+    "after_phase",
+    "before_call_started",
+    "after_call_stored",
+    "after_effect",
+    "before_seal",
+    "after_seal",
+)
+"""The failpoints after which a retry can always go on. Before the response to a call, it may have to wait for a
+sweeper."""
+
+
+@contextmanager
+def _collect_lookups() -> Iterator[list[UUID]]:
+    """Yield a list that gets the id of each record that is looked up in this block."""
+    looked_up: list[UUID] = []
+
+    def note(record_id: UUID | None, **_: Any) -> None:
+        if record_id is not None:
+            looked_up.append(record_id)
+
+    counted.connect(note)
+    try:
+        yield looked_up
+    finally:
+        counted.disconnect(note)
+
+
+def _let_leases_expire() -> None:
+    """Let the next attempt take over an operation that has begun, without waiting for its lease."""
+    for alias in usable_databases():
+        claims_in_flight(alias).update(lease_expires_at=F("lease_expires_at") - timedelta(days=1))
+
+
+def _summarize(response: Any) -> str:
+    if response is None:
+        return "no response"
+    if REPLAYED in response:
+        return f"{response.status_code} replayed"
+    return str(response.status_code)
+
+
+def _explain(response: Any) -> str:
+    exc_info = getattr(response, "exc_info", None)
+    if exc_info:
+        return repr(exc_info[1])
+    excerpt = response.content[:300].decode(errors="replace")
+    return f"{response.status_code} {excerpt}"
