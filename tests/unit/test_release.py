@@ -88,7 +88,7 @@ def test_each_exception_that_the_docs_name_has_a_public_import():
 
 def test_version_changelog_and_upgrade_guide_agree():
     version = django_idempotency.__version__
-    assert find_in("pyproject.toml", r'^version = "(.+)"') == [version]
+    assert find_in("pyproject.toml", r'^\[tool\.hatch\.version\]\npath = "(.+)"') == ["django_idempotency/__init__.py"]
 
     # A release enters RELEASES only once it has a commit.
     earlier = [release for release in reversed(RELEASES) if release != version]
