@@ -16,8 +16,13 @@ PACKAGE = Path(__file__).resolve().parents[3] / "django_idempotency"
 DOCUMENTED = {"_meta", "_state", "_base_manager", "_default_manager", "_asdict", "_fields", "_exit", "_replace"}
 """Of Django's models, of named tuples, and of os."""
 
-EXEMPT = {("core/values/codec.py", "_committed")}
-"""core/ may not import internals/, and nothing public says whether a FieldFile is saved."""
+EXEMPT = {
+    # Nothing public says whether a FieldFile is saved.
+    "core/values/codec.py": {"_committed"},
+    # warnings.warn() can skip the frames of a package only from Python 3.12 on.
+    "core/deprecation.py": {"currentframe", "f_back", "f_code", "f_globals"},
+}
+"""core/ may not import internals/."""
 
 _LISTS = {
     "is an undocumented name of Django": """
@@ -44,8 +49,11 @@ def find_breaches(package):
     for path, tree in trees.items():
         if path.is_relative_to(package / "internals"):
             continue
-        own = {*_declared(tree), *(name for file, name in EXEMPT if package / file == path)}
+        own = set(_declared(tree))
+        exempt = EXEMPT.get(path.relative_to(package).as_posix(), ())
         for line, name, is_of_self in sorted(set(_uses(tree))):
+            if name in exempt:
+                continue
             if name in LISTED:
                 yield path, line, f"{name} {LISTED[name]}"
             elif _is_private(name) and name not in (inheritable if is_of_self else own):
