@@ -82,7 +82,10 @@ def render_and_classify(
 
 
 def _complete_response(request: HttpRequest, final: object) -> HttpResponseBase:
-    """Return the rendered response with its language. :raises TypeError: it is no response."""
+    """Return the rendered response with its language.
+
+    :raises TypeError: it is no response.
+    """
     if not isinstance(final, HttpResponseBase):
         # An outer decorator or framework might turn the value into a success, although nothing is committed.
         raise TypeError(

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
-from itertools import chain
 from math import inf
 from typing import Any
 
@@ -96,7 +95,7 @@ def run(output: Output, options: Options) -> None:
             _add_bodies(report)
 
     found = reports.report_each(options, ShowReport, find)
-    output.print_reports(found, chain(*map(_describe, found)))
+    output.print_reports(found, _describe_all(found))
     reports.raise_errors(found)
     if not any(report.records for report in found):
         hint = f" {display.DERIVED_KEY}" if any(map(looks_derived, keys)) else ""
@@ -194,6 +193,11 @@ def _read_body(body: Any) -> tuple[str, str | None]:
         return "body", bytes(body).decode()
     except UnicodeDecodeError:
         return "body_base64", base64.b64encode(body).decode()
+
+
+def _describe_all(found: list[ShowReport]) -> Iterator[str]:
+    for report in found:
+        yield from _describe(report)
 
 
 def _describe(report: ShowReport) -> Iterator[str]:
