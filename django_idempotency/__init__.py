@@ -18,7 +18,7 @@ from .core.policy import BodyCodec, IdempotencyPolicy, PolicyError
 from .core.states import IdempotencyMode
 from .core.values.registry import register_type
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 __path__.append(f"{__path__[0]}/compat/modules")  # the import paths of format 1
 
