@@ -95,7 +95,9 @@ def me(settings, mixins):
     """Send a request to the action of the guide, as the owner of an account."""
     settings.MIDDLEWARE = ["django.middleware.http.ConditionalGetMiddleware"]
     bases = {"PreconditionMixin": type("Mixins", mixins, {}), "ModelViewSet": ModelViewSet}
-    recipe = run_recipe("preconditions.md", "def me(", Profile=Account, ProfileSerializer=AccountSerializer, **bases)
+    recipe = run_recipe(
+        "../reference/preconditions.md", "def me(", Profile=Account, ProfileSerializer=AccountSerializer, **bases
+    )
     router = SimpleRouter()
     router.register("accounts", recipe.ProfileViewSet)
 
