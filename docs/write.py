@@ -151,17 +151,28 @@ _HEAD = """\
 
 
 def settings() -> str:
-    """Each setting has a heading to link to. The page of the policy describes those that a view can override."""
+    """Each setting has an anchor to link to. The page of the policy describes those that a view can override."""
     of_policy = [each.name.upper() for each in fields(IdempotencyPolicy)]
-    own, defaults = [], []
+    own, rows = [], []
     for name, setting in SETTINGS.items():
+        default = _shown(setting.default)
         if name in of_policy:
-            field = f"[`{name.lower()}`](policy.md#{name.lower()})"
-            text = f"{setting.help} A view can override this setting with the field {field} of its policy."
-            defaults.append(_describe_option(name, text, _shown(setting.default)))
+            field = name.lower()
+            rows.append((f"{_anchors(field)}[`{name}`](policy.md#{field})", default))
         else:
-            own.append(_describe_option(name, setting.help, _shown(setting.default)))
-    return "\n\n".join(["## For the whole project", *own, "## Defaults for each view", *defaults])
+            own.append(_describe_option(name, setting.help, default))
+    introduction = (
+        "Each of these settings is the default of the [policy's](policy.md) field of the same name in lower case,\n"
+        "with which a view can override it. The links lead to the descriptions of those fields."
+    )
+    table = _table(("Setting", "Default"), rows)
+    return "\n\n".join(["## For the whole project", *own, "## Defaults for each view", introduction, table])
+
+
+def _anchors(name: str) -> str:
+    """The anchors that a heading of this name would have: GitHub keeps an underscore, and Sphinx makes it a hyphen."""
+    spellings = sorted({name, name.replace("_", "-")})
+    return "".join(f'<a id="{each}"></a>' for each in spellings)
 
 
 def policy() -> str:

@@ -1,15 +1,19 @@
 """At the end of an HTML build: every link within the pages leads to an anchor that is there.
 
 Sphinx warns of a missing page and of a missing label. It does not look at an anchor behind a ``#`` of a page.
+
+A link may also lead to an ``<a id="...">``, which is how a row of a table gets an anchor that works on GitHub too.
 """
 
 from __future__ import annotations
 
+import re
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urldefrag, urlsplit
 
+from docutils import nodes
 from sphinx.application import Sphinx
 from sphinx.errors import SphinxError
 
@@ -30,6 +34,14 @@ class _Page(HTMLParser):
             self.links.add(given["href"])
         if tag in ("script", "img", "link") and given.get("rel") != "canonical":
             self.loaded.add(given.get("src") or given.get("href", ""))
+
+
+def note_anchors(app: Sphinx, doctree: nodes.document) -> None:
+    """MyST knows only the anchors of headings, and would warn of a link to one that is written in HTML."""
+    for html in doctree.findall(nodes.raw):
+        for anchor in re.findall(r'<a id="([\w-]+)">', html.astext()):
+            known = app.env.metadata[app.env.docname].setdefault("myst_slugs", {})
+            known[anchor] = (html.line, anchor, anchor)  # The line, the id in the HTML, and a title.
 
 
 def check(app: Sphinx, exception: Exception | None) -> None:
@@ -70,5 +82,6 @@ def _fetched(name: str, page: _Page) -> list[str]:
 
 
 def setup(app: Sphinx) -> dict[str, Any]:
+    app.connect("doctree-read", note_anchors)
     app.connect("build-finished", check)
     return {"parallel_read_safe": True, "parallel_write_safe": True}
