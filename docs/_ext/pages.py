@@ -5,19 +5,28 @@ from __future__ import annotations
 import re
 from html import escape
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from sphinx.application import Sphinx
+if TYPE_CHECKING:  # A test reads the navigation from this module, also where Sphinx is not installed.
+    from sphinx.application import Sphinx
 
 _DIAGRAM = re.compile(r"^!\[(?P<alt>[^\]]+)\]\((?:\.\./)?_diagrams/(?P<name>\w+\.svg)\)$", re.MULTILINE)
-_LISTED = re.compile(r"^- .*?\]\((?P<page>[\w/-]+)\.md\)", re.MULTILINE)
-_GROUP = re.compile(r"^\| (?P<heading>[^|]+) \| (?P<links>\[.*) \|$", re.MULTILINE)
-_LINKED = re.compile(r"\]\((?P<page>[\w-]+)\.md\)")
 _BOX = re.compile(r"^> \[!(?P<kind>WARNING|NOTE)\]\n(?P<lines>(?:>.*\n)+)", re.MULTILINE)
 _STYLE = re.compile(r"<style>.*?</style>", re.DOTALL)
 
 FROM_THE_ROOT = {"changelog": "CHANGELOG.md", "contributing": "CONTRIBUTING.md", "security": "SECURITY.md"}
-FIRST_PAGES = ["tutorial/index", "tutorial/card-payments", "how-to/index"]
+
+# The theme folds only the children of a page, so each group has a page. Its children are the links that begin the
+# items of its lists.
+LISTED = re.compile(r"^- \[[^\]]+\]\((?P<page>[\w./-]+)\.md\)", re.MULTILINE)
+GROUPS_OF_GUIDES = ["groups/views-and-tasks", "groups/defaults", "groups/payments", "groups/deploy", "groups/operate"]
+OTHER_GROUPS = ["reference/index", "explanation/index", "project/index"]
+GROUPS = [*GROUPS_OF_GUIDES, *OTHER_GROUPS]
+SIDEBAR = {
+    "Start here": ["tutorial/index", "how-to/views", "how-to/clients", "how-to/testing", "how-to/production"],
+    "Guides": ["how-to/index", *GROUPS_OF_GUIDES],
+    "Look it up": OTHER_GROUPS,
+}
 
 
 def complete(app: Sphinx, docname: str, source: list[str]) -> None:
@@ -30,28 +39,17 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
         for page, file in FROM_THE_ROOT.items():
             text = text.replace(f"]({file}", f"]({page}.md")
     if docname == "index":
-        guides = root / "how-to/index.md"
-        app.env.note_dependency(str(guides))
-        text += _sidebar(text, guides.read_text(encoding="utf-8"))
-    if docname == "reference/index":
-        text += _toctree("Reference", _LISTED.findall(text))
+        for caption, pages in SIDEBAR.items():
+            text += _toctree(pages, caption)
+    if docname in GROUPS:
+        text += _toctree(LISTED.findall(text))
     text = _BOX.sub(_as_admonition, text)
     source[0] = _DIAGRAM.sub(lambda match: _inline(root, match), text)
 
 
-def _sidebar(front_page: str, guides: str) -> str:
-    """The theme shows only the captions of the front page, so the groups of the guides are added there."""
-    sidebar = _toctree("Start here", FIRST_PAGES)
-    table_of_groups = guides.partition("\n## ")[0]
-    for heading, links in _GROUP.findall(table_of_groups):
-        sidebar += _toctree(heading.capitalize(), [f"how-to/{page}" for page in _LINKED.findall(links)])
-    last_section = front_page.partition("\n## Look it up\n")[2]
-    return sidebar + _toctree("Look it up", _LISTED.findall(last_section))
-
-
-def _toctree(heading: str, pages: list[str]) -> str:
-    listed = "\n".join(pages)
-    return f"\n```{{toctree}}\n:hidden:\n:caption: {heading}\n\n{listed}\n```\n" if listed else ""
+def _toctree(pages: list[str], caption: str | None = None) -> str:
+    options = [":hidden:", f":caption: {caption}"] if caption else [":hidden:"]
+    return "\n".join(["", "```{toctree}", *options, "", *pages, "```", ""])
 
 
 def _as_admonition(match: re.Match[str]) -> str:

@@ -1,6 +1,8 @@
 """What the README and the indexes of the manual say about the package, and about the other pages."""
 
+import posixpath
 import re
+import runpy
 
 import pytest
 
@@ -30,8 +32,12 @@ def test_the_manual_starts_the_demo_with_the_command_of_the_readme():
     assert in_manual == find_recipe("../../README.md", "example_project.demo", language="sh")
 
 
-def test_each_guide_is_in_exactly_one_group_of_the_sidebar():
-    table_of_groups = read("docs/how-to/index.md").partition("\n## ")[0]
-    grouped = re.findall(r"\]\(([\w-]+\.md)\)", table_of_groups)
-    guides = [path.name for path in (REPOSITORY / "docs/how-to").glob("*.md") if path.name != "index.md"]
-    assert sorted(grouped) == sorted(guides)
+def test_each_page_is_in_the_sidebar_exactly_once():
+    navigation = runpy.run_path(str(REPOSITORY / "docs/_ext/pages.py"))
+    listed = [page for pages in navigation["SIDEBAR"].values() for page in pages]
+    for group in navigation["GROUPS"]:
+        links = navigation["LISTED"].findall(read(f"docs/{group}.md"))
+        listed += [posixpath.normpath(f"{group}/../{link}") for link in links]
+    docs = REPOSITORY / "docs"
+    pages = [path.relative_to(docs).with_suffix("").as_posix() for path in docs.rglob("*.md")]
+    assert sorted(["index", *listed]) == sorted(pages)
