@@ -286,7 +286,9 @@ def later_failure_without(protection: str) -> str | None:
     selection = (test.file, "-k", test.name)
     # On a machine that lacks what the test needs, its failure would say nothing about the protection.
     if first_failure(PROJECT, test.tier, *selection):
-        sys.exit(f"{test.name} fails with the protection too. CONTRIBUTING.md says what the tier {test.tier} needs.")
+        sys.exit(
+            f"{test.name} fails with the protection too. docs/project/tests.md says what the tier {test.tier} needs."
+        )
     with copy_without(protection) as copy:
         return first_failure(copy, test.tier, *selection)
 

@@ -144,6 +144,7 @@ def test_every_layer_of_the_package_is_in_the_picture() -> None:
 
 def test_files_that_contributors_are_sent_to_exist() -> None:
     pages = [REPOSITORY / "CONTRIBUTING.md", REPOSITORY / "docs/explanation/architecture.md"]
+    pages += (REPOSITORY / "docs/project").glob("*.md")
     named = {name for page in pages for name in re.findall(r"`([\w/.]+\.(?:py|sql|svg))`", page.read_text("utf-8"))}
     roots = ("django_idempotency", "docs", "tests")
     files = [str(path) for root in roots for path in (REPOSITORY / root).rglob("*.*")]
