@@ -83,7 +83,7 @@ def test_httpx_backs_off_with_jitter_until_the_deadline(waits):
 
 
 def test_the_recipe_for_requests_backs_off_with_jitter_until_the_deadline(waits):
-    recipe, outage = run_recipe("clients.md", "import requests\n"), requests.Response()
+    recipe, outage = run_recipe("../reference/clients.md", "import requests\n"), requests.Response()
     outage.status_code, outage.headers["Retry-After"] = 503, "1"
     recipe.session.send = lambda *_, **__: outage
     assert recipe.request("POST", "http://127.0.0.1/", {}, KEY) is outage
@@ -114,7 +114,7 @@ def test_a_500_is_repeated_unless_it_is_a_problem_without_retry_after(waits):
 def test_both_clients_repeat_each_unsafe_method_after_the_error_of_a_gateway(waits, method, status, last):
     response, _ = send(httpx.Response(status), httpx.Response(200), method=method, **keyed(KEY))
     assert response.status_code == last
-    recipe, statuses = run_recipe("clients.md", "import requests\n"), iter([status, 200])
+    recipe, statuses = run_recipe("../reference/clients.md", "import requests\n"), iter([status, 200])
 
     def answer(request, **_):
         assert (request.method, request.body) == (method, b"[1]")

@@ -22,7 +22,8 @@ def api(django_db_setup):
 
 
 def client_of_the_guide(library, url, token):
-    code = find_recipe("clients.md", f"import {library}\n")
+    page = {"httpx": "clients.md", "requests": "../reference/clients.md"}[library]
+    code = find_recipe(page, f"import {library}\n")
     names = {}
     exec(code.replace("https://api.example.com", url).replace("Token ...", f"Token {token}"), names)
     return names["send"], names.get("api") or names["session"]

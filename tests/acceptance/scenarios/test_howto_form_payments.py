@@ -1,4 +1,4 @@
-"""The payment and the refund of the guide to forms, as printed: each happens once, whatever somebody clicks."""
+"""The payment and the refund of form-payments.md, as printed: each happens once, whatever somebody clicks."""
 
 from __future__ import annotations
 

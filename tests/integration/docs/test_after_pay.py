@@ -1,4 +1,4 @@
-"""The view of docs/how-to/clients.md from which a page reads its order, as it is printed there."""
+"""The view of docs/how-to/after-pay.md from which a page reads its order, as it is printed there."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def order(monkeypatch):
 def get(order, user):
     request = APIRequestFactory().get("/")
     force_authenticate(request, user)
-    return run_recipe("clients.md", "def show_order", __package__="shop").show_order(request, pk=order.pk)
+    return run_recipe("after-pay.md", "def show_order", __package__="shop").show_order(request, pk=order.pk)
 
 
 def test_the_page_can_tell_each_state_of_an_order_that_a_second_card_pays(order):

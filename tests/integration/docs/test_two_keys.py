@@ -1,4 +1,4 @@
-"""The test of two keys and one order that the guide for tests prints, and what it notices."""
+"""The test of two keys and one order that the guide to testing payments prints, and what it notices."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.wide
 
 @pytest.fixture
 def printed_test():
-    return run_recipe("testing.md", "def test_two_keys").test_two_keys_charge_an_order_once
+    return run_recipe("test-payments.md", "def test_two_keys").test_two_keys_charge_an_order_once
 
 
 def test_the_printed_test_of_two_keys_passes_on_the_example(db, printed_test):

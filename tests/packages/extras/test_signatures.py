@@ -88,6 +88,6 @@ def test_retry_safety_sends_each_attempt_under_the_id_that_sign_has_chosen(db, s
 def test_the_recipe_for_signing_in_tests_passes(transactional_db, own_flush, settings, client):
     settings.STRIPE_WEBHOOK_SECRET = NEW
     route(settings, run_recipe("webhooks.md", "def stripe_event", handle=handle).stripe_event)
-    recipe = run_recipe("testing.md", "sign=sign", Receipt=Group)
+    recipe = run_recipe("webhooks.md", "sign=sign", Receipt=Group)
     recipe.test_an_event_is_handled_once(None, RetrySafety())
     recipe.test_an_event_is_accepted(None, client)

@@ -1,4 +1,4 @@
-"""Settings of a server with the payment of the guide to forms, and the template that the guide leaves to its reader."""
+"""Settings of a server with the payment of form-payments.md, and the template that the guide leaves to its reader."""
 
 from tests.support.sites.form_settings import *  # noqa: F403
 from tests.support.sites.form_settings import TEMPLATES

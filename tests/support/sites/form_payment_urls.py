@@ -1,4 +1,4 @@
-"""The payment of the guide to forms, on a page with forms.js whose card is typed into a frame."""
+"""The payment of docs/how-to/form-payments.md, on a page with forms.js whose card is typed into a frame."""
 
 from __future__ import annotations
 

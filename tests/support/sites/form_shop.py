@@ -1,4 +1,4 @@
-"""The payment and the refund of the guide to forms, as printed, with what the guide leaves to its reader."""
+"""The payment and the refund of docs/how-to/form-payments.md, as printed, with what the guide leaves to its reader."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Processor:
         return list(self.executed.values())
 
 
-def run_in_shop(words, processor, *, guide="forms.md"):
+def run_in_shop(words, processor, *, guide="form-payments.md"):
     """Return what a block of the guide defines, in an app that has the order of the guide for any processor."""
     shop = SimpleNamespace()
     with pytest.MonkeyPatch.context() as patched:

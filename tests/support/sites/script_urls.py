@@ -1,4 +1,4 @@
-"""A page with the scripts of docs/how-to/clients.md, as they are printed there, and the API that they order from."""
+"""A page with the scripts of docs/how-to/clients.md and after-pay.md, as printed, and the API that they order from."""
 
 from __future__ import annotations
 
@@ -65,7 +65,8 @@ def gateway(request, view):
 
 
 def script(request, name):
-    code = find_recipe("clients.md", f"// {name}.js", language="js")
+    guide = {"send": "clients.md", "pay": "after-pay.md"}[name]
+    code = find_recipe(guide, f"// {name}.js", language="js")
     return HttpResponse(code, content_type="text/javascript")
 
 

@@ -30,7 +30,8 @@ from .visit import CannotTryAgain, LeftOpen, MovedTwice
 
 GUIDE = "docs/how-to/processors.md"
 CHECKOUT = "docs/how-to/existing-checkout.md"
-FORMS = "docs/how-to/forms.md"
+FORMS = "docs/how-to/form-payments.md"
+RELEASED_FORMS = "docs/how-to/forms.md"
 TUTORIAL = "docs/tutorial/card-payments.md"
 ROUTE = "orders/<pk>/pay/"
 CARDS_WITHOUT_DEBITS = ("good", "good", "declined")
@@ -154,7 +155,7 @@ def method_with_the_order_as_its_key(project):
 
 
 def make_sdk(project):
-    """Return the ``processor`` that the guide to forms describes."""
+    """Return the ``processor`` that the guide to payments in forms describes."""
 
     def post(path, body, key, timeout):
         options = {"json": body, "headers": {"Idempotency-Key": key}, "timeout": timeout, "declined": [402]}
@@ -190,7 +191,7 @@ def form_without_orders(project):
         amount = forms.IntegerField()
 
     names = {"PaymentForm": FormWithAmount, "processor": make_sdk(project), "record": lambda charge: None}
-    code = project.find_block(FORMS, "def pay(request").replace('redirect("thanks")', 'redirect("/")')
+    code = project.find_block(RELEASED_FORMS, "def pay(request").replace('redirect("thanks")', 'redirect("/")')
     project.serve(project.paste("views", code, redirect=None, **names).pay, ROUTE)
     options = {"token_field": "card", "is_form": True, "cards": CARDS_WITHOUT_DEBITS, "has_orders": False}
     return Shop(Processor(project.processor), model=Order, **options)
