@@ -91,7 +91,7 @@ def wait_two_hours():
 
 
 def find_lost():
-    return run_recipe("workers.md", "def find_lost_invoices").find_lost_invoices()
+    return run_recipe("../reference/tasks.md", "def find_lost_invoices").find_lost_invoices()
 
 
 def report():

@@ -19,6 +19,7 @@ MOVE_NO_MONEY = {
     ("docs/how-to/resolvers.md", "shop.dispatch"): "It has a parcel packed and collected.",
     ("docs/how-to/values.md", "shop.draft_invoice"): "It files a draft, which nobody is asked to pay.",
     ("docs/how-to/workers.md", "payments.receipt"): "It sends a mail.",
+    ("docs/how-to/write-an-operation.md", "shop.ship_order"): "It asks a warehouse to ship an order.",
 }
 
 
