@@ -435,7 +435,8 @@ def test_a_call_stays_with_its_connected_account(till, stand_in, source):
 
 @pytest.mark.parametrize(("email", "status", "customers"), [("ann@example.com", 201, 1), ("ann", 402, 0)])
 def test_another_call_of_the_guide_gets_its_saved_result(till, stand_in, email, status, customers):
-    till.call = lambda op: run_recipe("stripe.md", "STRIPE.call(", STRIPE=till.stripe, op=op, email=email).customer
+    page = "../reference/stripe.md"
+    till.call = lambda op: run_recipe(page, "STRIPE.call(", STRIPE=till.stripe, op=op, email=email).customer
     till.fail("lost answer", kind="customer")
     stand_in.faults["customer"] = [error(400)]  # It is no replay, so it says nothing about the first attempt.
     with pytest.raises(stripe.InvalidRequestError):
