@@ -92,7 +92,7 @@ def test_a_user_who_belongs_to_a_client_is_not_taken_for_a_token(site, settings,
 
 
 def test_a_user_is_another_caller_in_another_tenant(site, settings):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "def by_tenant_and_user").IDEMPOTENCY
+    settings.IDEMPOTENCY = run_recipe("tenants.md", "def by_tenant_and_user").IDEMPOTENCY
     protected = viewset(Handling(answers()), {}, permission_classes=[])
 
     def in_tenant(request):
@@ -105,7 +105,7 @@ def test_a_user_is_another_caller_in_another_tenant(site, settings):
 
 
 def test_a_key_is_refused_at_the_host_of_another_tenant(site, settings):
-    settings.IDEMPOTENCY = run_recipe("scopes.md", '["Host"]').IDEMPOTENCY
+    settings.IDEMPOTENCY = run_recipe("tenants.md", '["Host"]').IDEMPOTENCY
     settings.ALLOWED_HOSTS = [".example"]
     site.add(viewset(Handling(answers()), {}))
     assert_callers(site, {"Host": "acme.example"}, {"Host": "acme.example"})
@@ -114,7 +114,7 @@ def test_a_key_is_refused_at_the_host_of_another_tenant(site, settings):
 
 def test_a_retry_is_refused_after_its_user_has_changed_the_workspace(site, monkeypatch):
     monkeypatch.setattr(User, "workspace_id", 1, raising=False)
-    serve(site, type("Things", (run_recipe("scopes.md", "class InWorkspace").InWorkspace, ViewSet), {}))
+    serve(site, type("Things", (run_recipe("tenants.md", "class InWorkspace").InWorkspace, ViewSet), {}))
     assert_callers(site, {}, {})
     User.workspace_id = 2
     assert problem(site.send()) == "key-reused"

@@ -169,7 +169,7 @@ def test_without_a_router_the_default_database_is_not_that_of_each_user(superuse
 def test_the_guide_shows_a_tenant_its_own_database_and_the_support_all(lab, settings):
     theirs = lab.session()
     names = {"DATABASES": settings.DATABASES, "IDEMPOTENCY": {"DATABASES": ("default", theirs)}}
-    settings.IDEMPOTENCY = run_recipe("scopes.md", "def databases_for_staff", **names).IDEMPOTENCY
+    settings.IDEMPOTENCY = run_recipe("tenants.md", "def databases_for_staff", **names).IDEMPOTENCY
     for is_support, shown in [(False, (theirs,)), (True, ("default", theirs))]:
         assert databases_of(SimpleNamespace(tenant=SimpleNamespace(is_support=is_support, database=theirs))) == shown
 

@@ -71,9 +71,9 @@ def test_the_publication_of_the_guide_has_the_rows_of_the_project_and_no_records
         signs = {"row": b"own row", "body": b"recorded body".hex().encode(), "message": f"{prefix}\0".encode()}
         return {name for name, sign in signs.items() if sign in b"".join(data)}
 
-    debezium = dict(line.split("=") for line in find_recipe("production.md", "plugin", language="properties").split())
+    debezium = dict(line.split("=") for line in find_recipe("databases.md", "plugin", language="properties").split())
     prefix = debezium["message.prefix.exclude.list"]
-    query(primary, find_recipe("production.md", "CREATE PUBLICATION", language="postgresql"))
+    query(primary, find_recipe("databases.md", "CREATE PUBLICATION", language="postgresql"))
     query(primary, "CREATE PUBLICATION everything FOR ALL TABLES")
     query(primary, "SELECT pg_create_logical_replication_slot('slot', 'pgoutput')")
     manage(primary, "shell", "-c", CALL % "publication").check_returncode()

@@ -1,4 +1,4 @@
-"""A project with django-tenants, set up as docs/how-to/scopes.md says. It prints what user 1 of each tenant gets."""
+"""A project with django-tenants, set up as docs/how-to/tenants.md says. It prints what user 1 of each tenant gets."""
 
 from __future__ import annotations
 
