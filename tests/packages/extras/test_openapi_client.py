@@ -186,20 +186,20 @@ def test_a_generated_client_gets_each_status_as_without_protection(
 
 def build_drf_with_only_problems(recipe, monkeypatch):
     monkeypatch.setitem(sys.modules, "shop.schema", recipe)
-    with patched_settings(run_recipe("views.md", "POSTPROCESSING_HOOKS").SPECTACULAR_SETTINGS):
+    with patched_settings(run_recipe("../reference/openapi.md", "POSTPROCESSING_HOOKS").SPECTACULAR_SETTINGS):
         return build_drf()
 
 
 def build_ninja_with_only_problems(recipe, monkeypatch):
     names = {"NinjaAPI": NinjaAPI, "declare_only_problems": recipe.declare_only_problems}
-    return build_ninja(run_recipe("views.md", "class ShopAPI", **names).ShopAPI)
+    return build_ninja(run_recipe("../reference/openapi.md", "class ShopAPI", **names).ShopAPI)
 
 
 @pytest.mark.parametrize("build", [build_drf_with_only_problems, build_ninja_with_only_problems], ids=["drf", "ninja"])
 def test_a_project_can_declare_the_problem_document_as_the_only_body(generate_client, monkeypatch, build):
     problem = {"type": "/problems#in-progress", "title": "In progress", "status": 409, "detail": "Try again."}
     monkeypatch.setitem(BODIES, "problem", (json.dumps(problem), "application/problem+json"))
-    patterns, schema = build(run_recipe("views.md", "def declare_only_problems"), monkeypatch)
+    patterns, schema = build(run_recipe("../reference/openapi.md", "def declare_only_problems"), monkeypatch)
     responses = schema["paths"]["/protected_nothing"]["patch"]["responses"]
     only = [int(status) for status, each in responses.items() if [*each["content"]] == ["application/problem+json"]]
     assert sorted(only) == [409, 410, 503]
