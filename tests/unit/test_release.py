@@ -50,6 +50,8 @@ def find_exception_names():
 def find_names_in_docs():
     names = set()
     for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
+        if page.parent.name == "project":  # These pages are for contributors, and name private classes too.
+            continue
         for _, code in re.findall(r"(`+)(.+?)\1", read(page), re.DOTALL):
             names.update(re.findall(r"\w+", code))
     return names

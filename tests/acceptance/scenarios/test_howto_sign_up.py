@@ -123,3 +123,11 @@ def test_the_rule_of_the_reference_ignores_a_new_token_of_a_captcha_in_json(site
     site.add(viewset(Handling(answers()), {"fingerprint": eval(rule)}))
     first, again = (site.send(body={"g-recaptcha-response": token}) for token in "ab")
     assert_replays(again, first)
+
+
+def test_the_policy_of_the_reference_ignores_a_new_time_of_sending(site):
+    policy = run_recipe("../reference/fingerprint.md", "class OrderViewSet").OrderViewSet.idempotency_policy
+    site.add(viewset(Handling(answers()), {"fingerprint": policy.fingerprint}))
+    first, again = (site.send(body={"item": "tea", "sent_at": time}) for time in ("10:00", "10:01"))
+    assert_replays(again, first)
+    assert problem(site.send(body={"item": "teapot", "sent_at": "10:02"})) == "key-reused"
