@@ -247,7 +247,7 @@ NOTICED_LATER = {
         "full", "tests/packages/extras/test_tenants.py", "test_work_ends_the_same_whoever_finishes_it"
     ),
     "canceled intent": LaterTest(
-        "full", "tests/packages/extras/test_stripe_flows.py", "test_an_unpaid_intent_that_a_500_has_left_pays_no_seller"
+        "full", "tests/packages/extras/test_stripe.py", "test_a_canceled_intent_that_a_500_has_left_is_declined"
     ),
     "wait for the standby": LaterTest(
         "thorough", "tests/acceptance/clusters/test_failover.py", "test_nobody_hears_of_a_commit_that_a_failover_loses"

@@ -143,6 +143,16 @@ def test_a_declined_card_has_the_same_result_from_each_source(till, stand_in, so
     }
 
 
+@pytest.mark.parametrize("source", ["list", "event"])
+def test_a_canceled_intent_that_a_500_has_left_is_declined(till, stand_in, source):
+    till.fail("saved 500 without effect")
+    ((params, _),) = stand_in.saved.values()
+    stand_in.advance(stand_in.add("payment_intent", params, status="requires_confirmation"), "canceled")
+    assert recover() if source == "list" else till.stripe.answer(stand_in.events[-1])
+    answer = till.run()
+    assert (answer.status, answer.data["code"]) == (402, "canceled")
+
+
 def test_an_invalid_request_whose_answer_was_lost_is_declined(till):
     till.order["amount"] = 30
     till.fail("lost answer")
