@@ -77,7 +77,7 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     # Seal or release, and commit.
     adapter.claim = None  # If finish() fails, it rolls back by itself.
     operation_response = claim.finish(result)
-    writes.warn_if_undone(result, plan.endpoint)
+    writes.warn_if_undone(claim, result, plan.endpoint)
     if adapter.session:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:

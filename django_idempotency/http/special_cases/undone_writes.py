@@ -125,7 +125,6 @@ class ViewWrites:
     """Watches the transactions of a claim while its view runs. In PHASED mode, a response rolls nothing back."""
 
     def __init__(self, claim: Claim) -> None:
-        self._claim = claim
         self._watchers: list[_ChangedTables] = []
         if isinstance(claim, TransactionalClaim):
             for block in claim.transactions.blocks.values():
@@ -133,18 +132,18 @@ class ViewWrites:
                 self._watchers.append(watcher)
                 # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
                 watcher.wrappers.insert(0, watcher)
-        claim.after_end.append(self.stop)  # for a view that raises
+        claim.after_end.append(self.stop)  # For a view that raises. Keeping the claim here would make a cycle.
 
     def stop(self) -> None:
         for watcher in self._watchers:
             if watcher in watcher.wrappers:
                 watcher.wrappers.remove(watcher)
 
-    def warn_if_undone(self, result: HandlerResult, endpoint: str) -> None:
+    def warn_if_undone(self, claim: Claim, result: HandlerResult, endpoint: str) -> None:
         """Call this after the claim has ended, because a log handler could break the transaction."""
-        if self._claim.ended is None and not self._claim.health.marked_for_rollback:
+        if claim.ended is None and not claim.health.marked_for_rollback:
             return
-        advice = self._find_advice(result)
+        advice = self._find_advice(claim, result)
         if advice is None:
             return
         tables = select_project_tables({table for watcher in self._watchers for table in watcher.find_tables()})
@@ -153,9 +152,8 @@ class ViewWrites:
             # Not warn_once(): the rehearsal finds undone writes by itself, and would list them twice.
             log_once(_WARNING, endpoint, example=details)
 
-    def _find_advice(self, result: HandlerResult) -> str | None:
+    def _find_advice(self, claim: Claim, result: HandlerResult) -> str | None:
         """Return None unless the key has rolled back what would have stayed without it."""
-        claim = self._claim
         if result.exception is not None:
             return None
         if claim.health.marked_for_rollback:

@@ -1,6 +1,8 @@
 """The log tells of a returned response for which the key rolls writes back, and of nothing else."""
 
 import contextlib
+import gc
+import weakref
 
 import pytest
 from django import forms
@@ -16,6 +18,7 @@ from django.test.utils import CaptureQueriesContext
 from rest_framework.exceptions import ValidationError
 
 from django_idempotency import Decision, IdempotencyMode, OutcomeRules
+from django_idempotency.claims.claim import find_current_claim
 from django_idempotency.functions import once
 from example_project.payments.models import Transfer
 
@@ -359,3 +362,22 @@ def test_the_warning_of_undone_writes_costs_no_query(site, caplog):
         site.send()
     assert len(with_writes) == count + 2
     assert len(warnings(caplog)) == 1
+
+
+@every_framework
+def test_watching_the_writes_of_a_view_leaves_its_claim_in_no_reference_cycle(site, way, mode):
+    claims = []
+
+    def handle(call):
+        claims.append(weakref.ref(find_current_claim()))
+        effect()
+        return Reply()
+
+    site.add(way(handle, {"mode": mode}))
+    gc.disable()
+    try:
+        site.send("one")
+        site.send("two")
+        assert claims[0]() is None
+    finally:
+        gc.enable()
