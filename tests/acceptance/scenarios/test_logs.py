@@ -18,7 +18,7 @@ from django_idempotency.models import IdempotencyKey
 
 from .site import Handling
 from .table import answers, api_exception, catches_integrity_error, raises, swallows_database_error
-from .ways import every_framework, viewset
+from .ways import Reply, every_framework, viewset
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
 
@@ -44,7 +44,9 @@ def lines(caplog):
 def assert_about_nobody(lines):
     for line in lines:
         # Where there is no record, the operation is named: it is the project's, and a name of views here.
-        line = re.sub(r"^(INFO A request to|WARNING) tests\.acceptance\.\S+:POST ", "", line)  # noqa: PLW2901
+        line = re.sub(r"^INFO A request to tests\.acceptance\.scenarios\.\S+:POST is", "", line)  # noqa: PLW2901
+        # The warning of undone writes names its view too.
+        line = re.sub(r"^WARNING tests\.acceptance\.scenarios\.\S+:POST has returned", "", line)  # noqa: PLW2901
         for personal in (KEY, "4111-1111", "ann", "auth.user", "things", "Things", "127.0.0.1"):
             assert personal not in line, line
 
@@ -64,10 +66,10 @@ def test_a_line_for_each_decision(site, lines, mode):
 
 
 def test_a_release_says_so(site, lines):
-    site.add(viewset(Handling(answers(400), answers(500), answers()), {}))
+    site.add(viewset(Handling(lambda call: Reply(400), lambda call: Reply(500)), {}))
     for _ in range(2):
         site.send(KEY, BODY)
-        (released,) = (line for line in lines() if "rolled the view's writes back" not in line)
+        (released,) = lines()
         assert re.fullmatch(r"INFO [0-9a-f-]{36} is released\.", released)
 
 
