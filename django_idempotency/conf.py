@@ -167,6 +167,12 @@ SETTINGS: dict[str, Setting] = {
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
     "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which let a retry run again."),
+    "ROLLBACK_ON_EXCEPTION": _policy(
+        "rollback_on_exception",
+        False,
+        "Roll back the view's writes whenever it raises, also if the exception becomes a 4xx. By default, they stay as "
+        "they would without a key.",
+    ),
     "MAX_RESPONSE_BYTES": _policy("max_response_bytes", 1024 * 1024, "The size limit for a stored response body."),
     "REPLAY_HEADERS": _policy(
         "replay_headers", None, "The response headers to replay. None means all that describe the result.", kind=tuple
@@ -241,6 +247,12 @@ SETTINGS: dict[str, Setting] = {
         _positive,
         "The longest retention that any policy may have. On PostgreSQL, partitions for records are created this far "
         "ahead, plus a margin.",
+    ),
+    "SCHEDULE_JOBS": Setting(
+        True,
+        boolean,
+        "Add the sweep, the pruning and the creation of partitions to Celery's beat schedule, unless the project has "
+        "scheduled one of them. Set it to False if cron runs them.",
     ),
     "FLAT_DATABASES": Setting(
         None,

@@ -109,6 +109,8 @@ class IdempotencyPolicy:
     :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
         instead of getting 409 at once. The duplicate waits up to five seconds, or up to the ``max_wait`` that its view
         sets. By default, duplicates wait only in a view whose ``key`` is ``from_form``.
+    :param rollback_on_exception: roll back the view's writes whenever it raises, also if the exception becomes a 4xx.
+        By default, they stay as they would without a key.
     """
 
     required: bool | None = None
@@ -134,6 +136,7 @@ class IdempotencyPolicy:
     warn_of_secrets: bool | None = None
     require_uuid: bool | None = None
     duplicates_wait: bool | None = None
+    rollback_on_exception: bool | None = None
 
     def __post_init__(self) -> None:
         for name, validate in FIELD_VALIDATORS.items():
@@ -244,6 +247,7 @@ class ResolvedPolicy:
     warn_of_secrets: bool = True
     require_uuid: bool = False
     duplicates_wait: bool | None = None
+    rollback_on_exception: bool = False
     silence: timedelta | None = None
     """How long an ATOMIC transaction may go without a statement. None: the project has set a lease, which decides."""
 
@@ -418,4 +422,5 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "warn_of_secrets": boolean,
     "require_uuid": boolean,
     "duplicates_wait": boolean,
+    "rollback_on_exception": boolean,
 }
