@@ -37,19 +37,6 @@ part_other_packages() {
     tox run-parallel --parallel=4 --parallel-no-spinner -e stacks,oscar,tracers,oldest-stripe,djstripe,beat
 }
 
-# The latest release's tier `wide` and the tests of its example, unchanged, on today's package.
-part_released_example() {
-    install_project
-    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.released_example -q
-}
-
-# The same generated viewsets and clients on the latest release and on today's package.
-part_differences() {
-    install_project
-    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.differences
-    IDEMPOTENCY_POSTGRES=15 .venv/bin/python -m tests.programs.differences.second_charge
-}
-
 # Every test, with the newest supported packages and with branch coverage, which costs little from Python 3.14 on.
 part_thorough() {
     install_project

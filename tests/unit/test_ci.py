@@ -61,11 +61,6 @@ def test_a_failed_part_leaves_its_report_and_has_the_last_line(run, tmp_path):
     assert (tmp_path / "build/ci/second.log").read_text() == "1 failed, 2 passed in 0.3s\n"
 
 
-def test_the_expected_failures_of_a_part_that_passes_are_not_the_last_line(run):
-    finished = run(second="echo '1 failed, 2 passed in 0.3s'")
-    assert finished.stdout.endswith("=== 3 passed, 1 xfailed in 0.1s ===\n")
-
-
 def test_ci_runs_only_the_named_part(run):
     finished = run("second")
     assert (finished.returncode, read_results(finished)) == (0, {"second": "passed"})

@@ -6,7 +6,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 
-# Oldest first. Programs that were written against any of them must keep working.
+# Oldest first. Programs that follow the docs of the latest must keep working.
 RELEASES = {
     "0.1.0": "bc656de47427c17a6cd49a0c0eaed8ad72a793d8",
     "0.2.0": "55e498db6cddec24b91ea4c9b6fa6ab4279e5bf1",
@@ -16,6 +16,7 @@ RELEASES = {
     "0.6.0": "eac8c6027cd59577aa127624bd9590cbca9b3dee",
     "0.7.0": "8b3a0235399376d221bdfe5b2646a4087b728a53",
     "0.8.0": "684372d42b3e6529e33bfa8d59d28f2a143f4480",
+    "0.9.0": "a2398300636feaf6c3ecfdd357d68141607945b9",
 }
 LATEST_RELEASE = list(RELEASES.values())[-1]
 

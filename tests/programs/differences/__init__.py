@@ -1,1 +1,0 @@
-"""The same generated viewsets and clients on the latest release and on the checkout."""

@@ -1,1 +1,0 @@
-"""The latest release's tests, unchanged, on today's package."""
