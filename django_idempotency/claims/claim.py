@@ -54,6 +54,7 @@ from ..transactions.errors import (
 from ..transactions.guards import ConnectionGuards
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_busy
+from ..transactions.writes import Writes
 from . import renewal
 from .failures import TransactionHealth
 
@@ -133,6 +134,9 @@ class Claim:
 
     silence_limit: SilenceLimit | None = None
     """The idle timeout that this claim has set on its transaction, if any."""
+
+    writes: Writes | None = None
+    """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
     _renewal: renewal.Renewal | None = None
 
@@ -373,6 +377,8 @@ class Claim:
         finally:
             self.is_over = True
             current_claim.set(self.outer)
+            if self.writes:
+                self.writes.stop()
             failure = self.ended or raised
             self.guards.remove(has_failed=bool(failure))
             if failure:

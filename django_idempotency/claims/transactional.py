@@ -40,6 +40,7 @@ from ..transactions.blocks import Block
 from ..transactions.errors import error_class, is_in_broken_transaction
 from ..transactions.on_commit import has_new_hooks, run_dropped_hooks
 from ..transactions.state import has_lost_connection, is_begun, require_commit
+from ..transactions.writes import Writes
 from .claim import Claim, HandlerResult, is_rolled_back
 from .failures import Action, Facts, decide
 
@@ -85,6 +86,7 @@ class TransactionalClaim(Claim):
             # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
             if self.outer is None:
                 db.set_errors(block.connection, False)
+        self.writes = Writes(block.connection for block in self.transactions.blocks.values())
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         if self.interruption is not None:

@@ -31,7 +31,7 @@ from .problems import problem_response
 from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
-from .results import Render, render_result, warn_if_not_rendered, warn_if_redirect_is_lost
+from .results import Render, render_result, warn_if_redirect_is_lost
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
@@ -85,7 +85,6 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     warn_if_secret(plan.endpoint, operation_response, claim)
     sealed = build_response(operation_response, adapter.request)
     warn_if_redirect_is_lost(response, sealed, plan.endpoint)
-    warn_if_not_rendered(sealed, adapter.render, plan.endpoint)
     return adapter.put_result(response, render_result(sealed, adapter.render, plan.endpoint))
 
 

@@ -11,7 +11,7 @@ from django.db import connections
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-from ..transactions.writes import find_written_table, select_project_tables, watch_connections
+from ..transactions.watching import find_written_table, select_project_tables, watch_connections
 
 LATE_WRITE = "after its operation had returned"
 """The test kit finds the warning by these words."""

@@ -14,7 +14,7 @@ from ..claims.claim import find_current_claim
 from ..core.scope import endpoint_of
 from ..internals.django import db
 from ..notices import warn_once
-from ..transactions.writes import find_written_table, watch_connections
+from ..transactions.watching import find_written_table, watch_connections
 
 _WARNING = (
     "%s: a phase wrote to a database other than its key's. That write commits separately, so a retry can repeat it. "

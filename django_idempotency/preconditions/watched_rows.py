@@ -16,7 +16,7 @@ from django.db import DatabaseError, connections, transaction
 
 from ..internals.django import db
 from ..transactions.errors import is_temporary
-from ..transactions.writes import is_write
+from ..transactions.watching import is_write
 from .reservations import Reservation
 
 logger = logging.getLogger("django_idempotency")

@@ -1,61 +1,276 @@
-"""Watch statements, and tell one that may write from one that only reads."""
+"""Find out what the project's code has written, on any database. In doubt, it has written.
+
+The statements are noted as they pass, and read only when somebody asks, because most requests succeed. If they show
+nothing, the server is asked for what they cannot show, such as the work of a stored function. On MariaDB, MySQL and
+databases outside the transaction, a write that bypasses Django's cursors stays unseen.
+"""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Any
 
-from django.apps import apps
-from django.core.exceptions import ImproperlyConfigured
-from django.db import connections
+from django.db import Error as DatabaseFailure, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 
-from ..core.contexts import contextmanager
 from ..internals.django import db
+from . import statements
+from .on_commit import has_new_hooks
+from .state import is_begun, is_busy
 
-_WRITE = re.compile(r"\s*(/\*.*?\*/\s*)?(INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH|CALL)\b", re.IGNORECASE | re.DOTALL)
+_MOST_UNREAD = 50
+"""This saves memory in a large import."""
 
-WRITTEN_TABLE = re.compile(
-    r"""
-    \s* (/\*.*?\*/ \s*)?
-    ( (?P<insert>INSERT) \s+ (OR \s+)? (IGNORE \s+)? INTO | UPDATE | (?P<delete>DELETE) \s+ FROM )
-    \s+ [`"]? (?P<table>\w+)
-    """,
-    re.IGNORECASE | re.DOTALL | re.VERBOSE,
-)
-"""It knows only the usual statements, so use it only to warn."""
+# A transaction, and each savepoint in it, gets an id when it writes, and holds a lock on that id. If the write was in a
+# block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
+_LOCKS = """
+SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock'),
+    array_agg(relname::text) FILTER (WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relkind IN ('r', 'm'))
+FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
+"""
 
-
-def is_write(sql: object) -> bool:
-    return bool(_WRITE.match(str(sql)))
-
-
-def find_written_table(sql: object) -> str | None:
-    written = WRITTEN_TABLE.match(str(sql))
-    return written["table"] if written else None
+_ROUTINES = """
+SELECT lower(routine_name) FROM information_schema.routines
+WHERE routine_schema NOT IN ('sys', 'pg_catalog', 'information_schema')
+"""
 
 
-def select_project_tables(tables: set[str]) -> list[str]:
-    """Return those that belong to a model, which leaves out the database cache, but not to sessions or this package."""
-    if not tables:
-        return []
-    selected = set()
-    for model in apps.get_models(include_auto_created=True):
-        meta = model._meta  # noqa: SLF001 - documented
-        # Not by the base class of sessions, from which the models of some engines do not inherit.
-        is_bookkeeping = meta.app_label == "django_idempotency" or meta.pk.name == "session_key"
-        if meta.db_table in tables and not is_bookkeeping:
-            selected.add(meta.db_table)
-    return sorted(selected)
+class Written(Enum):
+    NOTHING = auto()
+
+    INCIDENTAL = auto()
+    """Only what a retry may write again: sessions, the database cache, this package's tables, and whatever follows
+    the handler, such as a log of requests. It waits for the COMMIT."""
+
+    EFFECT = auto()
+    """What a retry must not repeat."""
 
 
-@contextmanager
-def watch_connections(wrapper: db.TransparentWrapper, aliases: Iterable[str]) -> Iterator[None]:
-    """Put an execute wrapper on this thread's connections to these databases."""
-    with ExitStack() as stack:
-        for alias in aliases:
-            with suppress(ImproperlyConfigured):  # This process may lack the driver of a database it never uses.
-                wrappers = db.wrappers_of(connections[alias])
-                wrappers.insert(0, wrapper)  # An execute_wrapper() block removes the last one when it exits.
-                stack.callback(wrappers.remove, wrapper)
-        yield
+@dataclass(frozen=True)
+class _Changes:
+    """What the statements on one connection have left behind."""
+
+    has_effect: bool = False
+    incidental_tables: frozenset[str] = frozenset()
+    called_names: frozenset[str] = frozenset()
+
+
+class _Log:
+    """Follows the statements and the savepoints of one connection."""
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self.connection = connection
+        self.changes = _Changes()
+        self._at_savepoint: dict[str, _Changes] = {}
+
+    def read(self, sql: object, rowcount: int, by_handler: bool) -> None:
+        # psycopg also takes bytes, and objects that compose a statement.
+        text = sql.decode(errors="replace") if isinstance(sql, bytes) else sql
+        if not isinstance(text, str):
+            text = text.as_string(self.connection.connection)  # type: ignore[attr-defined]
+        parts = statements.split(text)
+        for statement in parts:
+            if savepoint := statements.read_savepoint(statement):
+                self._follow(savepoint)
+            elif not self.changes.has_effect:
+                has_no_row = rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement)
+                if not has_no_row:
+                    self._note(statement, by_handler)
+
+    def _follow(self, savepoint: statements.Savepoint) -> None:
+        if savepoint.is_rollback:
+            self.changes = self._at_savepoint.get(savepoint.name, self.changes)
+        else:
+            self._at_savepoint[savepoint.name] = self.changes
+
+    def _note(self, statement: str, by_handler: bool) -> None:
+        tables = set(statements.find_tables(statement))
+        changes = self.changes
+        if by_handler and not all(map(statements.is_bookkeeping, tables)):
+            self.changes = replace(changes, has_effect=True)
+        elif tables:
+            self.changes = replace(changes, incidental_tables=changes.incidental_tables | tables)
+        elif by_handler:
+            called_names = changes.called_names.union(statements.find_called_names(statement))
+            self.changes = replace(changes, called_names=called_names)
+
+    def has_called_routine(self) -> bool:
+        if not self.changes.called_names or self.connection.vendor not in ("mysql", "postgresql"):
+            return False
+        try:
+            with self.connection.cursor() as cursor:
+                cursor.execute(_ROUTINES)
+                return any(name in self.changes.called_names for (name,) in cursor.fetchall())
+        except DatabaseFailure:
+            return True
+
+
+class _Transaction:
+    """One of the transactions that the code runs in, as it was before that code."""
+
+    has_hook_of_handler = False
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self.connection = connection
+        self.hooks = len(db.hooks_of(connection))
+        self.blocks = db.count_blocks(connection)
+        self._savepoints = db.count_savepoints(connection)
+
+    def ask_server(self, log: _Log) -> Written:
+        """Return what has been written without a statement that shows it."""
+        if self.connection.vendor != "postgresql":
+            return Written.EFFECT if log.has_called_routine() else Written.NOTHING
+        if is_busy(self.connection):  # A query would wait for ever.
+            return Written.EFFECT
+        if not is_begun(self.connection):
+            return Written.NOTHING
+        with self.connection.cursor() as cursor:
+            cursor.execute(_LOCKS)
+            ids, locked = cursor.fetchone()
+        # The claim comes before the innermost savepoint or transaction, so all others have an id already.
+        if ids <= self._savepoints:
+            return Written.NOTHING
+        unexplained = set(locked or ()) - log.changes.incidental_tables
+        return Written.INCIDENTAL if all(map(statements.is_bookkeeping, unexplained)) else Written.EFFECT
+
+
+class Writes(db.TransparentWrapper):
+    """An execute wrapper on all connections of this thread, until ``stop``.
+
+    :param in_transaction: the connections whose transaction the caller will end. What is written to others stays.
+    """
+
+    has_failed_query = False
+    """Whether a statement has failed in one of the transactions, outside the code's own ``atomic()`` blocks."""
+
+    _is_in_handler = True
+    _has_other_effect = False
+
+    def __init__(self, in_transaction: Iterable[BaseDatabaseWrapper]) -> None:
+        db.report_procedures()
+        self._transactions = {each: _Transaction(each) for each in in_transaction}
+        self._logs: dict[BaseDatabaseWrapper, _Log] = {}
+        self._unread: list[tuple[BaseDatabaseWrapper, object, int, bool]] = []
+        self._watched: list[list[Any]] = []
+        for connection in self._transactions:
+            self.watch(connection)
+        if len(connections.settings) > len(self._transactions):
+            for connection in connections.all(initialized_only=True):
+                self.watch(connection)
+
+    def watch(self, connection: BaseDatabaseWrapper) -> None:
+        wrappers = db.wrappers_of(connection)
+        if self not in wrappers:
+            # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
+            wrappers.insert(0, self)
+            self._watched.append(wrappers)
+
+    def stop(self) -> None:
+        while self._watched:
+            wrappers = self._watched.pop()
+            if self in wrappers:
+                wrappers.remove(self)
+
+    # What happens.
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        connection = context["connection"]
+        try:
+            result = execute(sql, params, many, context)
+        except DatabaseFailure:
+            if transaction := self._transactions.get(connection):
+                self.has_failed_query |= db.count_blocks(connection) == transaction.blocks
+            if many:  # The rows before the faulty one may stay.
+                self._unread.append((connection, sql, -1, self._is_in_handler))
+            raise
+        # From the driver's cursor, because the look-up through Django's wrapper is slow.
+        self._unread.append((connection, sql, context["cursor"].cursor.rowcount, self._is_in_handler))
+        if len(self._unread) > _MOST_UNREAD:
+            self._read()
+        return result
+
+    def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:  # noqa: ARG002
+        self._unread.append((connection, f"SELECT {name}()", -1, self._is_in_handler))
+
+    def note_effect(self) -> None:
+        """Note something that no rollback undoes, such as a message to a broker."""
+        self._has_other_effect |= self._is_in_handler
+
+    def enter_handler(self) -> None:
+        """A batch calls its handler for each item."""
+        self._is_in_handler = True
+
+    def leave_handler(self) -> None:
+        """Whatever is written from now on is incidental."""
+        if self._is_in_handler:
+            self._is_in_handler = False
+            for each in self._transactions.values():
+                each.has_hook_of_handler = has_new_hooks(each.connection, each.hooks)
+
+    def note_rollback(self) -> None:
+        """Call this when the transactions have been rolled back to where the code began."""
+        self._read()
+        for connection in self._transactions:
+            self._transactions[connection] = _Transaction(connection)
+            self._logs.pop(connection, None)
+
+    # What has been written.
+
+    def find(self) -> Written:
+        """Return what would stay after a COMMIT. This may send a query."""
+        self._read()
+        found = {Written.EFFECT if self._has_other_effect else Written.NOTHING}
+        for connection, log in self._logs.items():
+            if connection not in self._transactions and (log.changes.has_effect or log.has_called_routine()):
+                return Written.EFFECT
+        for transaction in self._find_intact():
+            found.add(self._find_in(transaction))
+        return max(found, key=lambda each: each.value)
+
+    def _find_in(self, transaction: _Transaction) -> Written:
+        log = self._log_of(transaction.connection)
+        has_hook = has_new_hooks(transaction.connection, transaction.hooks)
+        if log.changes.has_effect or (has_hook and (self._is_in_handler or transaction.has_hook_of_handler)):
+            return Written.EFFECT
+        unseen = transaction.ask_server(log)
+        if unseen is Written.NOTHING and (has_hook or log.changes.incidental_tables):
+            return Written.INCIDENTAL
+        return unseen
+
+    def are_uncommitted(self) -> bool:
+        """Return whether another process would miss something that was written. This may send a query."""
+        self._read()
+        for transaction in self._find_intact():
+            log = self._log_of(transaction.connection)
+            if log.changes.has_effect or log.changes.incidental_tables:
+                return True
+            if transaction.ask_server(log) is Written.EFFECT:
+                return True
+        return False
+
+    def _find_intact(self) -> list[_Transaction]:
+        return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]
+
+    def _log_of(self, connection: BaseDatabaseWrapper) -> _Log:
+        if connection not in self._logs:
+            self._logs[connection] = _Log(connection)
+        return self._logs[connection]
+
+    def _read(self) -> None:
+        unread, self._unread = self._unread, []
+        for connection, sql, rowcount, by_handler in unread:
+            self._log_of(connection).read(sql, rowcount, by_handler)
+
+
+@receiver(connection_created)
+def _watch_new_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
+    """Setting up each connection in advance would be slow in a project with a database for each tenant."""
+    if len(connections.settings) > 1:
+        for other in connections.all(initialized_only=True):
+            for wrapper in [*db.wrappers_of(other)]:
+                if isinstance(wrapper, Writes):
+                    wrapper.watch(connection)

@@ -18,7 +18,7 @@ from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
 from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
-from ...transactions.writes import is_write
+from ...transactions.watching import is_write
 from .undone_writes import repeated_after_rollback
 
 logger = logging.getLogger("django_idempotency")

@@ -18,7 +18,7 @@ from ...core.contexts import contextmanager
 from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
 from ...notices import log_once
-from ...transactions.writes import WRITTEN_TABLE, select_project_tables
+from ...transactions.watching import _WRITTEN_TABLE as WRITTEN_TABLE, select_project_tables
 
 _SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK TO )?SAVEPOINT (?P<name>\S+)")
 

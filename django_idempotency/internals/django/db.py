@@ -6,11 +6,13 @@ functions tell neither which block they will end, nor that they will roll back s
 
 from __future__ import annotations
 
+from functools import cache, wraps
 from traceback import walk_tb
 from typing import Any, NamedTuple
 
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
 from django.db.utils import DatabaseErrorWrapper
 
 from ..psycopg import ACTIVE, IN_ERROR, UNKNOWN, status_of
@@ -147,6 +149,23 @@ def wrappers_of(connection: BaseDatabaseWrapper) -> list[Any]:
 
 class TransparentWrapper:
     """An execute wrapper that passes this package's own statements on unchanged, and adds none to them."""
+
+    def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:
+        """Called before ``callproc()``, which passes no execute wrapper, once :func:`report_procedures` has run."""
+
+
+@cache
+def report_procedures() -> None:
+    call = CursorWrapper.callproc
+
+    @wraps(call)
+    def callproc(cursor: Any, procname: str, params: Any = None, kparams: Any = None) -> Any:
+        for wrapper in cursor.db.execute_wrappers:
+            if isinstance(wrapper, TransparentWrapper):
+                wrapper.note_procedure(cursor.db, procname, params)
+        return call(cursor, procname, params, kparams)
+
+    CursorWrapper.callproc = callproc  # type: ignore[method-assign,assignment]
 
 
 def has_other_wrappers(connection: BaseDatabaseWrapper) -> bool:

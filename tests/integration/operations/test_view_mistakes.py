@@ -31,7 +31,7 @@ from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import MisusedOperation, operation
 from django_idempotency.outbox import stage
 from django_idempotency.testing import RetrySafety, recover_operations
-from django_idempotency.transactions.writes import find_written_table
+from django_idempotency.transactions.watching import find_written_table
 from example_project.payments.factories import AccountFactory
 from example_project.payments.models import Account
 from tests.support.repository.walkthrough import REPOSITORY, blocks_of, section

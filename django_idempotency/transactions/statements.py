@@ -1,0 +1,103 @@
+"""Tell from the text of a statement whether it writes, and to which table."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, NamedTuple
+
+from django.apps import apps
+from django.conf import settings
+from django.core.signals import setting_changed
+from django.dispatch import receiver
+
+_COMMENT = re.compile(r"/\*(?!M?!).*?\*/|^\s*--.*?$", re.DOTALL | re.MULTILINE)  # MariaDB runs what is in /*! */.
+
+_SAVEPOINT = re.compile(r"(?P<rollback>ROLLBACK\s+TO\s+)?SAVEPOINT\s+(?P<name>\S+)", re.IGNORECASE)
+
+_WRITE = re.compile(
+    r"""
+    (INSERT \s+ (OR \s+)? (IGNORE \s+)? INTO | UPDATE | DELETE \s+ FROM)
+    \s+ ([`"]? \w+ [`"]? \.)? [`"]? (?P<table>\w+)
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+
+_READ = re.compile(
+    r"[(\s]*(SELECT|WITH|VALUES|TABLE|EXPLAIN|SHOW|SET(?!\s+STATEMENT)|RESET|RELEASE|LOCK|PRAGMA|BEGIN)\b",
+    re.IGNORECASE,
+)
+
+_WRITE_IN_READ = re.compile(
+    r"""(?<!FOR\s) (?<!KEY\s) (?<!["`]) \b (INSERT | UPDATE | DELETE | MERGE | REPLACE \s+ INTO | pg_notify) \b""",
+    re.IGNORECASE | re.VERBOSE,
+)
+
+_CALL = re.compile(r"""(\w+)[`"]?\s*\(""")
+
+ANY_TABLE = "?"
+"""Stands for the table of a statement that is not known to be harmless, such as ``CALL`` or ``TRUNCATE``."""
+
+
+class Savepoint(NamedTuple):
+    name: str
+    is_rollback: bool
+
+
+def split(sql: str) -> list[str]:
+    """Return the statements without their comments. A semicolon in a literal leaves parts that count as writes."""
+    statements = (each.strip() for each in _COMMENT.sub(" ", sql).split(";"))
+    return [each for each in statements if each]
+
+
+def read_savepoint(statement: str) -> Savepoint | None:
+    found = _SAVEPOINT.match(statement)
+    return Savepoint(found["name"], bool(found["rollback"])) if found else None
+
+
+def find_tables(statement: str) -> Iterator[str]:
+    """Yield the tables that a statement may write to, apart from those of triggers and stored functions."""
+    if not _READ.match(statement):
+        yield _find_table(statement, 0)
+        return
+    for keyword in _WRITE_IN_READ.finditer(statement):
+        yield _find_table(statement, keyword.start())
+
+
+def _find_table(statement: str, position: int) -> str:
+    write = _WRITE.match(statement, position)
+    return write["table"] if write else ANY_TABLE
+
+
+def is_plain_write(statement: str) -> bool:
+    """Return whether the driver's count of rows says if the statement has changed any."""
+    # SQLite counts the rows of a statement with RETURNING only when they are read.
+    return bool(_WRITE.match(statement)) and "RETURNING" not in statement.upper()
+
+
+def find_called_names(statement: str) -> list[str]:
+    """Return each word in front of a parenthesis, since any of them may be a stored function."""
+    return _CALL.findall(statement.lower())
+
+
+def is_bookkeeping(table: str) -> bool:
+    """Return whether the table holds sessions, the database cache, or the data of this package."""
+    return table in _list_bookkeeping() or table.startswith(("idempotency_key_in_flight", "idempotency_key_sealed"))
+
+
+@cache
+def _list_bookkeeping() -> set[str]:
+    tables = {each["LOCATION"] for each in settings.CACHES.values() if each["BACKEND"].endswith("DatabaseCache")}
+    for model in apps.get_models():
+        meta = model._meta  # noqa: SLF001 - documented
+        # Not by the base class of sessions, from which the models of some engines do not inherit.
+        is_session = meta.pk.name == "session_key" and any(each.name == "session_data" for each in meta.fields)
+        if meta.app_label == "django_idempotency" or is_session:
+            tables.add(meta.db_table)
+    return tables
+
+
+@receiver(setting_changed)
+def _forget_bookkeeping(**_: Any) -> None:
+    _list_bookkeeping.cache_clear()
