@@ -1,5 +1,7 @@
+import sys
 from collections.abc import Callable
 from functools import cache
+from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig
@@ -29,12 +31,13 @@ class IdempotencyConfig(AppConfig):
         from .http.special_cases import failed_logins, logins  # noqa: F401
         from .internals.django.handlers import watch_handlers
         from .internals.django.signals import wrap_receivers
+        from .internals.loggers import keep_enabled
         from .monitoring import counting  # noqa: F401
         from .retention import coverage
 
-        # If the settings import from this package, its logger is older than LOGGING, and disable_existing_loggers has
-        # silenced it. Some failures, such as that of an on_commit hook, are reported nowhere else.
-        logging.getLogger("django_idempotency").disabled = False
+        # Each django.setup() applies disable_existing_loggers, but only the first one calls ready(). Some failures,
+        # such as that of an on_commit hook, are reported nowhere else than in the log.
+        keep_enabled(logging.getLogger("django_idempotency"))
         _register_checks()
         pre_migrate.connect(_lazy("management.migration_guard.refuse_to_drop_unfinished"), sender=self)
         post_migrate.connect(_lazy("management.without_migrations.replace_plain_tables"), sender=self)
@@ -45,6 +48,7 @@ class IdempotencyConfig(AppConfig):
         pre_save.connect(coverage.make_for_fixture, sender="django_idempotency.IdempotencyKey")
         wrap_receivers(user_login_failed, failed_logins.keep_writes)
         watch_handlers()
+        _prepare_jobs()
         watch_queues()
         # Faults of the settings are for the system check to report, with their hints.
         if not problems():
@@ -67,6 +71,19 @@ def _register_checks() -> None:
     register(_lazy("checks.registered.check_databases"), Tags.database, _TAG)
     register(_lazy("checks.registered.check_names"), Tags.database, _TAG, deploy=True)
     register(_lazy("operations.checks.check_operations"), _TAG)
+
+
+def _prepare_jobs() -> None:
+    """Let a beat send the periodic tasks, and a worker know them, also without ``autodiscover_tasks()``."""
+    # The command `celery` has imported it by now. A web worker does not pay for that import.
+    signals = sys.modules.get("celery.signals")
+    if signals is not None and sys.modules["celery"].VERSION >= (5, 4):
+        signals.beat_init.connect(_lazy("celery_tasks.scheduling.add_jobs"), dispatch_uid="django_idempotency.add_jobs")
+        signals.worker_init.connect(_register_tasks)
+
+
+def _register_tasks(**_arguments: Any) -> None:
+    import_module(f"{__package__}.tasks")
 
 
 @cache  # ready() can run twice, and a signal keeps only a weak reference.

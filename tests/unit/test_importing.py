@@ -71,5 +71,22 @@ logging.getLogger('django_idempotency').error('A hook has failed.')
     assert python(script).stderr == "A hook has failed.\n"
 
 
+@pytest.mark.wide
+def test_a_second_setup_of_django_does_not_silence_the_log():
+    script = """
+import logging, django
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+
+settings.configure(INSTALLED_APPS=['django_idempotency'], LOGGING={'version': 1, 'disable_existing_loggers': True})
+django.setup()
+get_asgi_application()
+logging.getLogger('django_idempotency').error('After the application.')
+django.setup()
+logging.getLogger('django_idempotency').error('After a further setup.')
+"""
+    assert python(script).stderr == "After the application.\nAfter a further setup.\n"
+
+
 def test_what_is_public_is_listed():
     assert all(hasattr(django_idempotency, name) for name in django_idempotency.__all__)

@@ -78,7 +78,7 @@ def _send_to_review(key: str, processor: ProcessorControl) -> None:
     IdempotencyKey.objects.filter(key=key).update(parameters=parameters, steps=steps, **times)
     processor.plan(Planned(Fault.DOWN, "look_up"))
     # The sweeper would log an error, which is expected here.
-    logging.getLogger("django_idempotency").disabled = True
+    logging.getLogger("django_idempotency").setLevel(logging.CRITICAL)
     list(sweep("default", limit=10))
     # Backdate the sweep's lease too, because nobody can decide until it has expired.
     IdempotencyKey.objects.filter(key=key).update(lease_expires_at=F("lease_expires_at") - LONG_AGO)

@@ -1,0 +1,72 @@
+"""Add the periodic tasks to a beat that starts, unless the project has scheduled one of them.
+
+Only then is the project's schedule complete: until beat has read it, any import may replace it or add to it.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from typing import Any
+
+from django.apps import apps
+
+from ..conf import current
+from ..internals.celery_schedules import Schedule, read_assigned_schedule, read_schedule_of_settings
+from ..schedules import beat_schedule
+
+_PREFIX = "django_idempotency.tasks."
+
+
+def add_jobs(sender: Any, **_: Any) -> None:
+    """Receive Celery's signal ``beat_init``."""
+    scheduler = sender.scheduler
+    # Under names of their own, so that rows of django-celery-beat tell whether this function has made them.
+    automatic = {f"{name} (automatic)": entry for name, entry in beat_schedule().items()}
+    is_wanted = current().SCHEDULE_JOBS
+    if is_wanted:
+        hidden = _find_hidden(sender.app)
+        scheduler.update_from_dict(hidden)
+        is_wanted = not _has_job([*sender.app.conf.beat_schedule.values(), *hidden.values()])
+    if _keeps_rows(scheduler):
+        _update_rows(scheduler, automatic, is_wanted=is_wanted)
+    elif is_wanted and not any(_is_job(entry.task) for entry in scheduler.schedule.values()):
+        scheduler.update_from_dict(automatic)
+
+
+def _find_hidden(app: Any) -> Schedule:
+    """Return what Celery drops if ``beat_schedule()`` is in the settings, and the project's jobs are in ``conf``."""
+    in_settings = read_schedule_of_settings(app)
+    jobs = {name: entry for name, entry in in_settings.items() if _is_job(entry["task"])}
+    if not jobs:
+        return {}
+    in_use = app.conf.beat_schedule
+    wanted = read_assigned_schedule(app)
+    if not _has_job(in_use.values()):
+        wanted = jobs | wanted
+    return {name: entry for name, entry in wanted.items() if name not in in_use}
+
+
+def _has_job(entries: Iterable[dict[str, Any]]) -> bool:
+    return any(_is_job(entry["task"]) for entry in entries)
+
+
+def _is_job(task: str) -> bool:
+    return task.startswith(_PREFIX)
+
+
+def _keeps_rows(scheduler: object) -> bool:
+    schedulers = sys.modules.get("django_celery_beat.schedulers")
+    return schedulers is not None and isinstance(scheduler, schedulers.DatabaseScheduler)
+
+
+def _update_rows(scheduler: Any, automatic: Schedule, *, is_wanted: bool) -> None:
+    """Rows outlast a beat, and its schedule lacks those that are disabled or not due soon."""
+    rows = apps.get_model("django_celery_beat", "PeriodicTask").objects.filter(task__startswith=_PREFIX)
+    if not is_wanted:
+        rows.filter(name__in=automatic).delete()
+        return
+    names = set(rows.filter(one_off=False).values_list("name", flat=True))
+    if names <= automatic.keys():
+        # A row that exists keeps what somebody has changed in the admin.
+        scheduler.update_from_dict({name: entry for name, entry in automatic.items() if name not in names})

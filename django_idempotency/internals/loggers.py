@@ -1,0 +1,19 @@
+"""The module ``logging`` has no way to exempt a logger from ``disable_existing_loggers``."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+
+class _AlwaysEnabled(logging.Logger):
+    def __setattr__(self, name: str, value: Any) -> None:
+        super().__setattr__(name, False if name == "disabled" else value)
+
+
+def keep_enabled(logger: logging.Logger) -> None:
+    """Enable the logger, whatever configures the logging later. Its level, filters and handlers still apply."""
+    if not isinstance(logger, _AlwaysEnabled):
+        own = type(logger)  # The project may have called setLoggerClass().
+        logger.__class__ = type(own.__name__, (_AlwaysEnabled, own), {})
+    logger.disabled = False
