@@ -1,5 +1,5 @@
 """The rehearsal: with IDEMPOTENCY_REHEARSE=1, the test clients send each write twice under one key.
 
-``sending`` repeats the requests, and ``observing`` watches them. ``attempts`` says what became of them, and
-``findings`` prints the list.
+``sending`` repeats the requests, and ``observing`` watches them. ``attempts`` says what became of them,
+``handlers`` notes which protected handlers they reach, and ``findings`` prints the list.
 """

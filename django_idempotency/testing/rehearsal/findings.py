@@ -7,12 +7,12 @@ import json
 import os
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from enum import IntEnum
 from functools import cache
 from pathlib import Path
 from tempfile import mkstemp
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 _FILE_VARIABLE = "IDEMPOTENCY_REHEARSAL_FILE"
 """The workers of pytest-xdist and of ``--parallel`` inherit it."""
@@ -51,26 +51,47 @@ def prepare_file() -> Path:
         descriptor, name = mkstemp(prefix="idempotency-rehearsal-")
         os.close(descriptor)
         os.environ[_FILE_VARIABLE] = name
-        atexit.register(_print_findings, Path(name), os.getpid())
+        lists_unreached = os.environ.get("IDEMPOTENCY_REHEARSE", "").lower() == "unreached"
+        atexit.register(_print_findings, Path(name), os.getpid(), lists_unreached=lists_unreached)
     return Path(os.environ[_FILE_VARIABLE])
 
 
 def add_finding(finding: Finding) -> None:
+    _append("findings", [finding])
+
+
+def add_handlers(kind: Literal["protected", "reached"], names: list[str]) -> None:
+    _append(kind, names)
+
+
+def _append(kind: str, values: Sequence[object]) -> None:
     # One unbuffered write, so that the lines of several processes do not mix.
     with prepare_file().open("ab", buffering=0) as file:
-        file.write(json.dumps(finding).encode() + b"\n")
+        file.write(json.dumps([kind, values]).encode() + b"\n")
 
 
-def _print_findings(file: Path, first_process: int) -> None:
+def _print_findings(file: Path, first_process: int, *, lists_unreached: bool) -> None:
     if os.getpid() != first_process:  # A fork inherits the exit handlers.
         return
-    findings = []
+    noted = defaultdict(list)
     for line in file.read_bytes().splitlines():
-        endpoint, result, detail = json.loads(line)
-        findings.append(Finding(endpoint, Result(result), detail))
+        kind, values = json.loads(line)
+        noted[kind] += values
     file.unlink()
+    findings = [Finding(endpoint, Result(result), detail) for endpoint, result, detail in noted["findings"]]
+    lines = [format_findings(findings)]
+    if noted["protected"]:
+        lines += _describe_unreached(set(noted["protected"]), set(noted["reached"]), with_names=lists_unreached)
     sys.stdout.flush()
-    sys.stderr.write(f"\n{format_findings(findings)}\n")
+    sys.stderr.write("\n".join(["", *lines, ""]))
+
+
+def _describe_unreached(protected: set[str], reached: set[str], *, with_names: bool) -> list[str]:
+    unreached = sorted(protected - reached)
+    count = f"Protected handlers that no test has reached: {len(unreached)} of {len(protected)}."
+    if unreached and not with_names:
+        return [f"{count} IDEMPOTENCY_REHEARSE=unreached lists them."]
+    return [count, *(f"    {name}" for name in unreached)]
 
 
 def format_findings(findings: Collection[Finding]) -> str:

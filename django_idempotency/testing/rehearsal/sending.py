@@ -29,6 +29,7 @@ from ..clients import add_key_to_environ, add_key_to_scope
 from ..sending import RetrySafetyClient
 from .attempts import Attempt, explain_undone_writes, judge_first, judge_retry
 from .findings import Finding, Result, add_finding, prepare_file
+from .handlers import find_urlconf, note_reached
 from .observing import current_attempt, observe, start_observing
 
 _send = test.Client.request
@@ -38,6 +39,7 @@ _send_async = test.AsyncClient.request
 def start_rehearsal() -> None:
     """Only the test clients send twice, so a server handles its requests as always."""
     prepare_file()
+    find_urlconf()
     start_observing()
     test.Client.request = _rehearse  # type: ignore[method-assign,assignment]
     test.AsyncClient.request = _rehearse_async  # type: ignore[method-assign,assignment]
@@ -46,7 +48,10 @@ def start_rehearsal() -> None:
 def _rehearse(client: test.Client, **environ: Any) -> Any:
     first = Attempt(environ.get("REQUEST_METHOD", "GET"))
     if not _is_rehearsed(client, first.method):
-        return _send(client, **environ)
+        first.response = _send(client, **environ)
+        if isinstance(client, RetrySafetyClient) and within_test_environment():  # It sends its own retries.
+            note_reached(first.find_match(), first.method)
+        return first.response
     send_again = None
     if not is_capturing_queries():
         given = {**client.defaults, **environ}
@@ -88,6 +93,7 @@ def _copy_client(client: Any) -> Any:
 
 def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
     """Add the request to the list, and give the test what the first attempt returned or raised."""
+    note_reached(first.find_match(), first.method)
     endpoint = first.find_endpoint()
     if endpoint is not None:
         add_finding(Finding(endpoint, *_try_again(first, send_again)))

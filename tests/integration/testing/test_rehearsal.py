@@ -97,6 +97,32 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert "f00dfeed" not in listing
 
 
+def read_unreached(listing):
+    count, total, rest = re.search(r"no test has reached: (\d+) of (\d+)\.(.*)", listing, re.DOTALL).groups()
+    return int(count), int(total), re.findall(r"rehearsed\.urls\.(\S+)", rest)
+
+
+def test_a_rehearsal_counts_the_protected_handlers_that_no_test_has_reached(run):
+    listing = run("-m", "django", "test", "rehearsed.few")
+    count, total, names = read_unreached(listing)
+    assert (total - count, names) == (3, [])
+    assert "IDEMPOTENCY_REHEARSE=unreached" in listing
+
+
+@pytest.mark.parametrize(
+    "runner",
+    [
+        pytest.param(["-m", "django", "test", "rehearsed.few", "--parallel=2"], id="parallel"),
+        pytest.param(["-m", "pytest", "rehearsed/few.py", "-n2"], id="xdist", marks=pytest.mark.full),
+    ],
+)
+def test_a_rehearsal_lists_the_unreached_handlers_of_all_processes_on_request(run, runner):
+    count, total, names = read_unreached(run(*runner, switch="unreached"))
+    assert len(names) == count == total - 3
+    assert {"Orders:upload:POST", "contact:POST", "webhook:POST"} <= set(names)
+    assert not {"Orders:create:POST", "Orders:invalid:POST", "echo:POST", "unprotected:POST"} & set(names)
+
+
 def test_requests_that_fail_for_one_cause_are_listed_with_it_once(run):
     _, listing = run("-m", "django", "test", "rehearsed.in_transaction").split("Idempotency rehearsal\n")
     assert listing.count("An atomic() block on 'default' is open around") == 1

@@ -1,0 +1,45 @@
+"""Name the project's protected handlers, and those that tests reach. Without them, a short list would look clean."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import cache
+
+from django.conf import settings
+from django.urls import ResolverMatch, get_resolver
+
+from ...core.scope import endpoint_name
+from ...discovery.endpoints import find_endpoints
+from ...discovery.views import ViewInUse, inspect_view, views_of
+from ...http.layers import own_attribute
+from .findings import add_handlers
+
+
+def note_reached(match: ResolverMatch | None, method: str) -> None:
+    _note_protected()
+    if match is not None:
+        view = replace(inspect_view(match.func), routes=(match.route,))
+        add_handlers("reached", [name for handled, name in _name_protected(view) if handled == method])
+
+
+@cache
+def find_urlconf() -> str | None:
+    """Return the project's URLconf. Call this before a test can override the setting."""
+    return getattr(settings, "ROOT_URLCONF", None)
+
+
+@cache
+def _note_protected() -> None:
+    """Not when the run ends: a URLconf may query the database, and that of the tests is gone by then."""
+    if urlconf := find_urlconf():
+        views = views_of(get_resolver(urlconf).url_patterns)
+        add_handlers("protected", [name for view in views for _, name in _name_protected(view)])
+
+
+def _name_protected(view: ViewInUse) -> Iterator[tuple[str, str]]:
+    """Yield method and name of each protected handler. Not the policy's ``endpoint``, which views may share."""
+    actions = own_attribute(view.view, "actions") or {}
+    for each in find_endpoints([view]):
+        if each.is_protected:
+            yield each.method, endpoint_name(each.view, actions.get(each.method.lower()), each.method)
