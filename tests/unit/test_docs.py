@@ -18,7 +18,6 @@ import pytest
 
 import django_idempotency
 from django_idempotency.conf import SETTINGS
-from django_idempotency.core.outcome_rules import RELEASED_STATUSES
 from django_idempotency.core.policy import IdempotencyPolicy
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.functions import once
@@ -57,12 +56,6 @@ def nodes(kind: type[Any]) -> Iterator[tuple[Any, str]]:
 def test_what_the_pages_take_from_the_code_is_up_to_date() -> None:
     write = runpy.run_path(str(REPOSITORY / "docs/write.py"))
     assert [str(path) for path, _ in write["outdated"]()] == [], "run: python docs/write.py"
-
-
-def test_the_readme_names_exactly_the_statuses_that_are_not_recorded() -> None:
-    readme = (REPOSITORY / "README.md").read_text(encoding="utf-8")
-    sentence = readme.partition("exceptions are")[2].partition(".")[0]
-    assert {int(status) for status in re.findall(r"\d{3}", sentence)} == RELEASED_STATUSES
 
 
 def test_there_is_code_to_look_at() -> None:

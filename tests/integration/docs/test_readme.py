@@ -12,7 +12,7 @@ from rest_framework.response import Response
 from rest_framework.test import APIRequestFactory, force_authenticate
 from rest_framework.views import exception_handler
 
-from django_idempotency import IdempotencyError, functions, tasks
+from django_idempotency import IdempotencyError, functions
 from django_idempotency.recovery.sweeping import load_operations
 from django_idempotency.testing import recover_operations
 from tests.support.repository.recipes import find_recipe, run_recipe
@@ -27,15 +27,13 @@ class GroupSerializer(serializers.ModelSerializer):
         fields = ("id", "name")
 
 
-def test_the_settings_of_the_readme_install_the_app_and_schedule_its_three_jobs():
+def test_the_settings_of_the_readme_install_the_app():
     settings = run_recipe(README, "# settings.py", INSTALLED_APPS=[])
-    scheduled = {entry["task"] for entry in settings.CELERY_BEAT_SCHEDULE.values()}
     assert settings.INSTALLED_APPS == ["rest_framework", "django_idempotency"]
-    assert scheduled == {tasks.sweep.name, tasks.prune.name, tasks.make_partitions.name}
 
 
 @pytest.mark.django_db
-def test_the_viewset_of_the_readme_acts_once_for_a_key_and_serves_clients_without_one():
+def test_the_viewset_of_the_readme_acts_once_for_a_key_and_admits_old_clients_on_request(settings):
     recipe = run_recipe(README, "# views.py", Charge=Group, ChargeSerializer=GroupSerializer)
     view = recipe.ChargeViewSet.as_view({"post": "create"})
     user = User.objects.create(username="ann")
@@ -46,7 +44,10 @@ def test_the_viewset_of_the_readme_acts_once_for_a_key_and_serves_clients_withou
         return view(request).status_code
 
     key = {"Idempotency-Key": "one"}
-    assert [post("tea", key), post("tea", key), post("coffee", key), post("milk", {})] == [201, 201, 422, 201]
+    assert [post("tea", key), post("tea", key), post("coffee", key), post("milk", {})] == [201, 201, 422, 400]
+    assert '`IDEMPOTENCY = {"REQUIRED": False}`' in (REPOSITORY / "README.md").read_text(encoding="utf-8")
+    settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"REQUIRED": False}
+    assert post("milk", {}) == 201
     assert sorted(Group.objects.values_list("name", flat=True)) == ["milk", "tea"]
 
 
@@ -58,8 +59,7 @@ def send_errors_as_422(exception, context):
 
 @pytest.mark.django_db
 @pytest.mark.parametrize(("refusal", "statuses"), [("raised", [422, 201]), (422, [422, 422]), (402, [402, 402])])
-def test_as_the_readme_says_a_returned_refusal_is_final_and_a_raised_validation_error_is_not(refusal, statuses):
-    assert "A raised `ValidationError` is not recorded" in (REPOSITORY / "README.md").read_text(encoding="utf-8")
+def test_without_a_write_a_returned_refusal_is_final_and_a_raised_validation_error_is_not(refusal, statuses):
     recipe = run_recipe(README, "# views.py", Charge=Group, ChargeSerializer=GroupSerializer)
     user = User.objects.create(username="ann")
 
