@@ -19,6 +19,7 @@ from django.db import DEFAULT_DB_ALIAS, transaction
 from django.db.models import Manager, Model, QuerySet
 from django.db.models.base import ModelBase
 from django.urls import URLPattern, URLResolver, get_resolver
+from django.urls.resolvers import RoutePattern
 from django.views import View
 
 from ..core.policy import UNSAFE_METHODS
@@ -142,6 +143,12 @@ def views_in_use() -> list[ViewInUse]:
         else:
             views[key] = view
     return list(views.values())
+
+
+def views_of(patterns: Sequence[Any], app_name: str | None = None) -> Iterator[ViewInUse]:
+    """Yield the view of each URL. Their routes lack the prefix under which the patterns may be included."""
+    resolver = URLResolver(RoutePattern(""), list(patterns), app_name=app_name)
+    return _find_views(resolver, in_admin=_is_admin_site(resolver))
 
 
 def inspect_view(callback: Any) -> ViewInUse:

@@ -14,12 +14,15 @@ from ..core.policy import IdempotencyPolicy, PolicyError, build_policy
 from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import layers_of
 from ..internals.django.urls import Pattern, ReverseOnly, is_ordinary, with_patterns, with_view
-from .left_out import KeyWatcher, refuse_left_out
+from .left_out import KeyWatcher
 from .logins import is_login
+from .strict import find_left_out, refuse_left_out
 from .views import ViewProtector
 
 Exclusion = str | Callable[..., Any]
 Included = tuple[Any, str | None, str | None]
+
+_NAMED = "It is named in exclude."
 
 
 @overload
@@ -28,7 +31,7 @@ def protect(
     policy: IdempotencyPolicy | None = None,
     *,
     exclude: Iterable[Exclusion] = (),
-    strict: bool = False,
+    strict: bool = True,
     **fields: Any,
 ) -> Included: ...
 
@@ -39,7 +42,7 @@ def protect(
     policy: IdempotencyPolicy | None = None,
     *,
     exclude: Iterable[Exclusion] = (),
-    strict: bool = False,
+    strict: bool = True,
     **fields: Any,
 ) -> list[Pattern]: ...
 
@@ -49,17 +52,18 @@ def protect(
     policy: IdempotencyPolicy | None = None,
     *,
     exclude: Iterable[Exclusion] = (),
-    strict: bool = False,
+    strict: bool = True,
     **fields: Any,
 ) -> Any:
     """Return a copy of URL patterns whose views are safe to retry.
 
-    A view that is already protected keeps its own policy. A view that cannot be protected is left unchanged, and a
-    system check reports it. A request with a key that reaches it is counted, and the first one is logged.
+    A view that is already protected keeps its own policy.
 
     :param urls: the result of ``include()``, or a list of patterns such as ``router.urls``.
-    :param exclude: view classes, view functions, and names of URLs. In a name, ``*`` stands for any text.
-    :param strict: raise an error if a view cannot be protected and is not excluded.
+    :param exclude: view classes, view functions, names of URLs, and the dotted paths of views that cannot be protected.
+        In the name of a URL, ``*`` stands for any text.
+    :param strict: raise an error if a view cannot be protected and is not excluded. With False, such a view stays
+        unprotected, a system check reports it, and each request with a key that reaches it is counted.
     :param fields: fields of the policy. They replace those of ``policy``.
     :raises PolicyError: a field is wrong, or is ``endpoint`` or ``verify``, which belong to one view.
     :raises ImproperlyConfigured: an exclusion matches no URL, or ``strict`` finds a view.
@@ -76,15 +80,16 @@ def protect(
         raise TypeError(f"exclude must be a list of views and names of URLs, not {exclude!r}.")
 
     protector = ViewProtector(_build_shared_policy(policy, fields))
-    copier = _PatternCopier(protector, list(exclude))
+    exclusions = list(exclude)
+    copier = _PatternCopier(protector, exclusions)
     copies = copier.copy_all(patterns, namespaces=[namespace] if namespace else [])
     if copier.unmatched:
         raise ImproperlyConfigured(
             f"protect() finds no URL for {copier.unmatched[0]!r} in exclude. Pass a view, or the name of a URL, and "
-            "not its path."
+            "not its path. A dotted path matches only a view that cannot be protected."
         )
     if strict:
-        refuse_left_out(copies)
+        refuse_left_out(copies, app_name, exclusions)
     copies.append(ReverseOnly(list(patterns)))  # So reverse() still finds the URL of an original view.
     if is_include:
         return copies, app_name, namespace
@@ -121,9 +126,10 @@ class _PatternCopier:
             if reason:
                 return self._omit(pattern, reason, is_intended=True)
         if omission_of(pattern):  # An inner protect() has decided.
-            return pattern
+            return self._exclude_by_path(pattern)
         if not is_ordinary(pattern):
-            return self._omit(pattern, "Its URL pattern has code of its own, which may check access.")
+            omitted = self._omit(pattern, "Its URL pattern has code of its own, which may check access.")
+            return self._exclude_by_path(omitted)
         if isinstance(pattern, URLResolver):
             if pattern.namespace:
                 namespaces = [*namespaces, pattern.namespace]
@@ -131,7 +137,21 @@ class _PatternCopier:
         try:
             return with_view(pattern, self._protector.protect(pattern.callback))
         except TypeError as refusal:  # The protector's way to say why it cannot protect a view.
-            return self._omit(pattern, str(refusal))
+            return self._exclude_by_path(self._omit(pattern, str(refusal)))
+
+    def _exclude_by_path(self, omitted: Pattern) -> Pattern:
+        """Return the pattern as excluded if the exclusions have the dotted path of each view that it leaves out.
+
+        A dotted path applies only here, so that the same view stays protected under its other URLs.
+        """
+        paths = {each for each in self._exclusions if isinstance(each, str) and "." in each}
+        if not paths:
+            return omitted
+        views = list(find_left_out([omitted]))
+        self.unmatched = [each for each in self.unmatched if each not in views]
+        if views and paths.issuperset(views):
+            return self._omit(omitted, _NAMED, is_intended=True)
+        return omitted
 
     def _find_exclusion(self, pattern: URLPattern, namespaces: list[str]) -> str | None:
         """Return why the URL is meant to have no protection, or None."""
@@ -141,7 +161,7 @@ class _PatternCopier:
         matched = [each for each in self._exclusions if _matches(each, names, views)]
         if matched:
             self.unmatched = [each for each in self.unmatched if each not in matched]
-            return "It is named in exclude."
+            return _NAMED
         if is_login(view):
             return "It handles logins, passwords or tokens."
         return None

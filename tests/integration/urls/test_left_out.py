@@ -1,13 +1,12 @@
-"""A view that ``protect()`` cannot protect: the log, the count, and the error at start-up."""
+"""A view that ``protect()`` cannot protect, with ``strict=False``: the log and the count."""
 
 from __future__ import annotations
 
 import pytest
 from django.contrib.auth.models import Group
-from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 from django.test import Client
-from django.urls import URLResolver, include, path, resolve
+from django.urls import URLResolver, path, resolve
 from django.urls.resolvers import RoutePattern
 
 from django_idempotency.urls import protect
@@ -27,7 +26,7 @@ class OwnResolver(URLResolver):
 @pytest.mark.parametrize("kind", VIEWS)
 def test_requests_with_a_key_are_served_counted_and_logged_once(serve, send, left_out, caplog, kind):
     view, reason = VIEWS[kind]
-    serve(protect(protect([path("", view)])))
+    serve(protect(protect([path("", view)], strict=False), strict=False))
     assert send().status_code == 201
     Group.objects.all().delete()
     assert send().status_code == 201
@@ -37,7 +36,7 @@ def test_requests_with_a_key_are_served_counted_and_logged_once(serve, send, lef
 
 
 def test_only_a_key_for_a_method_that_the_view_takes_is_counted(serve, send, left_out):
-    serve(protect([path("", ODD)]))
+    serve(protect([path("", ODD)], strict=False))
     assert [send(key=None).status_code, send(method="GET").status_code, send(method="PATCH").status_code] == [
         201,
         405,
@@ -49,8 +48,8 @@ def test_only_a_key_for_a_method_that_the_view_takes_is_counted(serve, send, lef
 
 def test_a_view_that_is_meant_to_be_unprotected_is_not_reported(serve, send, left_out, caplog, settings):
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"UNPROTECTED": ["/listed/"]}
-    inner = protect([path("excluded/", ODD, name="odd"), path("listed/", ODD)])
-    serve(protect(inner, exclude=["odd"]))
+    inner = protect([path("excluded/", ODD, name="odd"), path("listed/", ODD)], strict=False)
+    serve(protect(inner, exclude=["odd"], strict=False))
     assert send("/excluded/").status_code == send("/listed/").status_code == 201
     assert left_out == caplog.messages == []
 
@@ -59,7 +58,7 @@ def test_a_view_that_is_meant_to_be_unprotected_is_not_reported(serve, send, lef
 @pytest.mark.parametrize("kind", OWN)
 def test_under_a_resolver_of_the_project_only_unprotected_views_are_counted(serve, send, left_out, monkeypatch, kind):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", value=True)
-    serve(protect([OwnResolver(RoutePattern(""), [path("own/", OWN[kind]), path("", order)])]))
+    serve(protect([OwnResolver(RoutePattern(""), [path("own/", OWN[kind]), path("", order)])], strict=False))
     assert_replayed(send("/own/"), send("/own/"))
     send()
     assert left_out == [f"{Api.__module__}.order:POST"]
@@ -72,21 +71,7 @@ def test_middleware_still_finds_the_class_attributes_of_a_callable_object(serve,
         def __call__(self, request):
             return order(request)
 
-    serve(protect([path("", Hook())]))
+    serve(protect([path("", Hook())], strict=False))
     assert Client(enforce_csrf_checks=True).post("/", headers={"Idempotency-Key": "k"}).status_code == 201
     assert isinstance(resolve("/").func, Hook)
     assert len(left_out) == 1
-
-
-def test_strict_names_each_view_that_cannot_be_protected_once():
-    patterns = [path("a/", ODD), path("b/", include([path("", ODD)])), OwnResolver(RoutePattern(""), [path("", order)])]
-    with pytest.raises(ImproperlyConfigured, match="name it in exclude") as error:
-        protect(patterns, strict=True)
-    assert str(error.value).count("Orders: A decorator around as_view()") == 1
-    assert "order: Its URL pattern has code of its own" in str(error.value)
-
-
-def test_strict_accepts_protected_views_exclusions_and_logins(serve, send):
-    patterns = [path("", order), path("odd/", ODD), path("auth/", include("django.contrib.auth.urls"))]
-    serve(protect(patterns, exclude=[ODD], strict=True))
-    assert_replayed(send(), send())

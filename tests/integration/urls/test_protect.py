@@ -149,7 +149,7 @@ def test_only_a_view_that_was_exempt_from_csrf_checks_is_exempt(serve):
 @pytest.mark.parametrize("kind", LEFT)
 def test_a_view_that_cannot_be_protected_stays_as_it_is_and_is_named_with_the_reason(serve, kind):
     view, reason = LEFT[kind]
-    serve(protect([path("", view, name="odd")]))
+    serve(protect([path("", view, name="odd")], strict=False))
     assert resolve("/").func == view
     (warning,) = check_views()
     assert short_id(warning) == "W083"
@@ -171,7 +171,7 @@ def test_an_access_check_that_a_url_pattern_adds_is_kept(serve, client):
         return match
 
     pattern.resolve = resolve_for_staff
-    serve(protect([pattern]))
+    serve(protect([pattern], strict=False))
     assert client.post("/").status_code == 403
     assert "URL pattern has code of its own" in check_views()[0].msg
 

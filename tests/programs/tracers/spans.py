@@ -65,7 +65,7 @@ def test_a_span_between_idempotent_and_api_view_is_kept(serve, send, traced, col
 @pytest.mark.parametrize("view", [order, api_order, Page.as_view()], ids=["function", "api_view", "View"])
 @pytest.mark.parametrize("check", [staff_only, staff_by_wrapt, user_passes_test(lambda user: user.is_staff, "/in/")])
 def test_an_access_check_between_two_tracers_runs_for_a_retry(serve, send, traced, view, check):
-    serve(protect([path("", traced(check(traced(view))))]))
+    serve(protect([path("", traced(check(traced(view))))], strict=False))
     assert send().status_code == 201
     User.objects.update(is_staff=False)
     assert send().status_code in (302, 403)
