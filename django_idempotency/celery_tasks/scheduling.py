@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
-from django.apps import apps
+from django.utils.module_loading import import_string
 
 from ..conf import current
 from ..internals.celery_schedules import Schedule, read_assigned_schedule, read_schedule_of_settings
@@ -62,7 +62,7 @@ def _keeps_rows(scheduler: object) -> bool:
 
 def _update_rows(scheduler: Any, automatic: Schedule, *, is_wanted: bool) -> None:
     """Rows outlast a beat, and its schedule lacks those that are disabled or not due soon."""
-    rows = apps.get_model("django_celery_beat", "PeriodicTask").objects.filter(task__startswith=_PREFIX)
+    rows = import_string("django_celery_beat.models.PeriodicTask").objects.filter(task__startswith=_PREFIX)
     if not is_wanted:
         rows.filter(name__in=automatic).delete()
         return

@@ -12,7 +12,7 @@ from enum import IntEnum
 from functools import cache
 from pathlib import Path
 from tempfile import mkstemp
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 _FILE_VARIABLE = "IDEMPOTENCY_REHEARSAL_FILE"
 """The workers of pytest-xdist and of ``--parallel`` inherit it."""
@@ -73,7 +73,7 @@ def _append(kind: str, values: Sequence[object]) -> None:
 def _print_findings(file: Path, first_process: int, *, lists_unreached: bool) -> None:
     if os.getpid() != first_process:  # A fork inherits the exit handlers.
         return
-    noted = defaultdict(list)
+    noted: dict[str, list[Any]] = defaultdict(list)
     for line in file.read_bytes().splitlines():
         kind, values = json.loads(line)
         noted[kind] += values
