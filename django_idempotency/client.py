@@ -37,6 +37,8 @@ def _check_whether_final(response: Response) -> None:
 
 def _is_temporary(response: Response) -> bool:
     status = response.status_code
+    if "Idempotent-Replayed" in response.headers:  # Each further attempt would get it too.
+        return False
     if status == 409 or (status == 500 and response.headers.get("Content-Type") == "application/problem+json"):
         # Without the header, a 409 is the response of the view, and a problem document says that a retry would fail.
         return "Retry-After" in response.headers

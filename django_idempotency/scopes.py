@@ -277,6 +277,18 @@ def caller_of(request: Any) -> str | None:
     return by_user(request)
 
 
+def name_lasting_credential(request: Any) -> str:
+    """Return which API key or OAuth application sends the request, or "" for a token that its client renews."""
+    credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
+    if not isinstance(credential, Model):  # A text may be an opaque token that expires.
+        return ""
+    if is_login_token(credential) or _is_one_per_user(credential.__class__):
+        return ""
+    if _is_access_token(credential):
+        return str(getattr(credential, "application_id", None) or getattr(credential, "client_id", ""))
+    return _digest_credential(credential) or ""
+
+
 def advise_scope(request: Any, *, may_run_unprotected: bool) -> str:
     """Return the scope that would suit a refused caller, as the end of a sentence. It quotes nothing of the request."""
     if by_credential(request):

@@ -72,6 +72,7 @@ class HandlerResult:
     :param discard: closes the streams and files of the response. It is called if the response is not sent.
     :param may_have_saved: the client receives a successful response, whatever ``status`` says. A page with form errors
         may also tell the user that something was saved.
+    :param is_refusal: the view has refused the request, as by a 4xx, and has not crashed.
     """
 
     status: int
@@ -80,6 +81,7 @@ class HandlerResult:
     judged_as: int | None = None
     discard: Callable[[], None] = lambda: None
     may_have_saved: bool = False
+    is_refusal: bool = False
 
 
 @dataclass
@@ -138,6 +140,12 @@ class Claim:
     writes: Writes | None = None
     """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
+    sender = ""
+    """The host, the tenant and the credential of the request, which a correction must share."""
+
+    corrected: Record | None = None
+    """The recorded refusal that this request corrects: see ``corrections``."""
+
     _renewal: renewal.Renewal | None = None
 
     def __init__(
@@ -187,9 +195,13 @@ class Claim:
     def begin(self) -> None:
         """Prepare the transaction of the effect, after the key is claimed and before the handler runs."""
 
-    def undo(self, error: BaseException | None = None) -> None:
-        """Undo the writes of a view that raised, so that the exception handler can use the transaction."""
+    def note_exception(self, error: BaseException) -> None:
+        """Prepare the transaction for the framework's exception handler, because the view has raised ``error``."""
         self.close_generators(error)
+
+    def keeps_writes_after(self, error: BaseException) -> bool:  # noqa: ARG002
+        """Return whether a rollback would lose writes that stay without a key if Django makes a 4xx of ``error``."""
+        return False
 
     def before_rendering(self) -> None:
         """Repair a broken transaction, because rendering the response may query the database."""
@@ -464,6 +476,8 @@ class Claim:
         # The last two would tell the client that nothing took effect, which is not known here.
         except (DatabaseFailure, TransactionConflict, StoreUnavailable):
             raise OutcomeUnknown from error
+        if record is not None and self.corrected and record.owner_token == self.corrected.owner_token:
+            return None  # The rollback has brought it back.
         if record is not None and record.owner_token != self.row.owner_token:
             # This attempt has failed either way. The rest only decides which error its client gets.
             if not self._may_be_taken_over(error):

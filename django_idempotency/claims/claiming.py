@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import ceil
@@ -61,6 +62,7 @@ from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_c
 from ..transactions.errors import error_class, is_connection_failure, is_in_broken_transaction, is_temporary
 from ..transactions.request import RequestTransactions
 from ..transactions.state import is_used
+from . import corrections
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
 from .early_tasks import watch_celery
@@ -83,6 +85,7 @@ class KeyedRequest:
     :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
     :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
         what is recorded.
+    :param sender: the host, the tenant and the credential. Only the same sender may correct a refused request.
     """
 
     scope: str
@@ -92,6 +95,7 @@ class KeyedRequest:
     counted_as: RequestOutcome | None = None
     origin: object = field(default=None, repr=False)
     equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
+    sender: str = field(default="", repr=False, kw_only=True)
     arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
 
     @property
@@ -120,6 +124,7 @@ def claim_key(
     row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
+    attempt.sender = request.sender
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
         attempt.guards.prevent_reconnects()
@@ -234,6 +239,8 @@ def _find_replay(attempt: Claim, request: KeyedRequest) -> Replay | None:
 def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Replay | None:
     """Return the recorded response, or None if this request owns the key now and its handler may run."""
     answer = _claim_when_free(attempt, request, wait)
+    while answer.record is not None and _is_correction(answer.record, attempt, request):
+        answer = _claim_beside(answer.record, attempt, request, wait)
     primaries[attempt.connection] = answer.primary
     if answer.verdict is Verdict.CLAIMED:
         _accept_claim(attempt, request)
@@ -246,6 +253,35 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
         return replay
     _take_over(answer.record, attempt, request)
     return None
+
+
+def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> bool:
+    """Return whether the record is a refusal that the request may replace, because its content has not run yet."""
+    if not corrections.may_correct(record, request.sender) or attempt.policy.mode is IdempotencyMode.PHASED:
+        return False
+    for refused in corrections.list_refused(record):
+        with suppress(KeyReused):
+            _check_same_request(refused, attempt, request)
+            return False
+    return True
+
+
+def _claim_beside(refusal: Record, attempt: Claim, request: KeyedRequest, wait: float) -> ClaimAnswer:
+    """Claim the right to correct the refusal. If a duplicate has replaced it meanwhile, return what is there now."""
+    row = attempt.row
+    attempt.transactions.roll_back_keeping_connections()
+    attempt.transactions.open()
+    attempt.row, attempt.corrected = corrections.place_beside(row), refusal
+    answer = _claim_when_free(attempt, request, wait)
+    if answer.verdict is not Verdict.CLAIMED:
+        return answer
+    present = attempt.store.find(refusal.id)
+    if present is not None and present.owner_token == refusal.owner_token:
+        return answer
+    attempt.release()
+    attempt.transactions.open()
+    attempt.row, attempt.corrected = row, None
+    return _claim_when_free(attempt, request, wait)
 
 
 def _choose_refusal(verdict: Verdict) -> IdempotencyError:

@@ -1,7 +1,7 @@
 """Decide what becomes of a key and of the view's writes after anything but a plain success, in ATOMIC and LEASED mode.
 
-This module only decides. ``atomic.py`` gathers the facts and carries the decision out. An exception that nobody turns
-into a response does not come here, because it always releases the key.
+This module only decides. ``transactional.py`` gathers the facts and carries the decision out. An exception that nobody
+turns into a response does not come here, because it always releases the key.
 """
 
 from __future__ import annotations
@@ -11,17 +11,24 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from ..core.outcome_rules import Decision
+from ..transactions.writes import Written
 
 
 class Action(Enum):
     SEAL = auto()
-    """Record the response, and commit it. If the view raised or broke its transaction, its writes are gone."""
+    """Record the response, and commit it with those writes of the view that have not been undone."""
+
+    SEAL_UNTIL_CORRECTED = auto()
+    """Record a refusal only because its view has written. A corrected request may take the key."""
 
     UNDO_AND_SEAL = auto()
     """Roll the writes back, because they cannot commit, and record the error response without them."""
 
     RELEASE = auto()
     """Roll back, and send the response without recording it. A retry runs the view again."""
+
+    COMMIT_AND_RELEASE = auto()
+    """Send a refusal without recording it, but keep writes such as those to the session."""
 
     REFUSE = auto()
     """Roll back, and send 500 instead of the response. The view has a bug, which a retry would meet again."""
@@ -65,6 +72,9 @@ class Facts:
     may_have_saved: bool
     """The response is a page with form errors, which may also tell the user that something was saved."""
 
+    keeps_writes: bool
+    """The response is a refusal, after which the same writes must stay as without a key."""
+
     health: TransactionHealth
 
     key_alias: str
@@ -72,8 +82,8 @@ class Facts:
     broken_aliases: set[str]
     """The databases whose transaction can only roll back now."""
 
-    has_written: Callable[[], bool]
-    """Whether a rollback would lose a write or an ``on_commit`` hook. It is a function, because it sends a query."""
+    find_writes: Callable[[], Written]
+    """What the view has written. It is a function, because it may send a query."""
 
     has_fault: Callable[[], bool]
     """Whether the view has ended a transaction by hand or left a block open: see ``Block.find_fault``.
@@ -107,14 +117,14 @@ def decide(facts: Facts) -> Action:
         return Action.REFUSE
 
     # A 5xx, a temporary client error such as 429, or an error that the database may have caused.
-    if _may_succeed_later(facts) and _is_safe_to_roll_back(facts):
-        return Action.RELEASE
+    if _may_succeed_later(facts):
+        return _decide_by_writes(facts)
 
     # A final error, but the transaction on another database is broken, or the rendering has broken the key's.
     if facts.cannot_commit and not facts.has_fault():
         return Action.UNDO_AND_SEAL
 
-    # A final error such as 402, or a response that may report what the view has written.
+    # A final error such as 402.
     return Action.SEAL
 
 
@@ -130,5 +140,13 @@ def _may_succeed_later(facts: Facts) -> bool:
     return facts.rule is Decision.RELEASE or failed_after_database_error
 
 
-def _is_safe_to_roll_back(facts: Facts) -> bool:
-    return facts.is_error or facts.cannot_commit or not facts.has_written()
+def _decide_by_writes(facts: Facts) -> Action:
+    """Release the key, unless the retry would then repeat a write that stays."""
+    if facts.cannot_commit or (facts.is_error and not facts.keeps_writes):
+        return Action.RELEASE
+    written = facts.find_writes()
+    if written is Written.EFFECT:
+        # A response that is no error may report what the view has written, so nothing is left to correct.
+        return Action.SEAL_UNTIL_CORRECTED if facts.keeps_writes else Action.SEAL
+    is_kept = written is Written.INCIDENTAL and (facts.keeps_writes or not facts.raised)
+    return Action.COMMIT_AND_RELEASE if is_kept else Action.RELEASE

@@ -32,6 +32,7 @@ class LeasedClaim(TransactionalClaim):
 
     def try_claim(self) -> ClaimAnswer:
         commit_before_claim(self)
+        self._has_begun_with_claim = False
         if self.store.can_claim_and_begin():
             answer = self._claim_and_begin()
             if answer:

@@ -3,8 +3,8 @@
 A claim ends in one of two methods:
 
 - ``_finish`` if there is a response. ``failures.decide`` says whether an error response is sealed or releases the key.
-  If an exception handler made that response, the view's writes are gone: the framework's adapter, such as
-  ``drf/guard.py``, has called ``undo`` before that handler.
+  If an exception handler made that response, the framework's adapter, such as ``drf/guard.py``, has called
+  ``note_exception`` before that handler.
 - ``_abandon`` if an exception leaves the view. It rolls back and releases the key.
 """
 
@@ -15,7 +15,7 @@ import traceback
 from functools import partial
 from typing import Any, NoReturn
 
-from django.db import Error as DatabaseFailure, IntegrityError, connections
+from django.db import Error as DatabaseFailure, connections
 from django.db.transaction import TransactionManagementError
 
 from ..core.errors import (
@@ -25,7 +25,7 @@ from ..core.errors import (
     StoreUnavailable,
     without_arguments,
 )
-from ..core.outcome_rules import Decision
+from ..core.outcome_rules import Decision, Ruling, declared_status
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_of
 from ..core.states import RecordedResponse, State
@@ -34,13 +34,13 @@ from ..internals.django import db
 from ..internals.django.db import cannot_commit
 from ..internals.django.db_savepoints import NestedSavepoint
 from ..notices import warn_once
-from ..storage import store_for
 from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.errors import error_class, is_in_broken_transaction
-from ..transactions.on_commit import has_new_hooks, run_dropped_hooks
-from ..transactions.state import has_lost_connection, is_begun, require_commit
-from ..transactions.writes import Writes
+from ..transactions.on_commit import run_dropped_hooks
+from ..transactions.state import has_lost_connection, require_commit
+from ..transactions.writes import Writes, Written
+from . import corrections
 from .claim import Claim, HandlerResult, is_rolled_back
 from .failures import Action, Facts, decide
 
@@ -66,27 +66,31 @@ _QUERY_AFTER_ERROR = (
     "Put the failing query into `with transaction.atomic():`, and catch its error outside that block."
 )
 
-_DEFERRED_CONSTRAINT = (
-    "%s has violated a deferred constraint, as Django's foreign keys are. With a key, that is checked at the COMMIT "
-    "after the view. To catch it in the view, end your atomic() block with connection.check_constraints()."
-)
-
 
 class TransactionalClaim(Claim):
     block: Block
     """The transaction of the effect and the seal."""
 
-    has_undone_exception = False
-    """Whether the view has raised an exception that its framework turns into a response."""
+    writes: Writes
+
+    _has_undone_writes = False
+    """Whether the view's writes were undone, although its response may still be recorded."""
+
+    _has_committed_release = False
+    """Whether the key was released by a COMMIT, which has kept the view's incidental writes."""
+
+    @property
+    def has_rolled_back(self) -> bool:
+        """Whether the view's writes are gone. Ask this after the claim has ended."""
+        return self._has_undone_writes or (self.ended is not None and not self._has_committed_release)
 
     def begin(self) -> None:
-        self._hooks_before: dict[str, int] = {}
-        for alias, block in self.transactions.blocks.items():
-            self._hooks_before[alias] = len(db.hooks_of(block.connection))
-            # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
-            if self.outer is None:
-                db.set_errors(block.connection, False)
-        self.writes = Writes(block.connection for block in self.transactions.blocks.values())
+        used = [block.connection for block in self.transactions.blocks.values()]
+        # Errors before the claim are not the view's. A nested @once call must keep those of its caller, though.
+        if self.outer is None:
+            for connection in used:
+                db.set_errors(connection, False)
+        self.writes = Writes(used)
 
     def finish(self, result: HandlerResult) -> RecordedResponse | None:
         if self.interruption is not None:
@@ -96,12 +100,13 @@ class TransactionalClaim(Claim):
 
     def _finish(self, result: HandlerResult) -> None:
         try:
-            response = self._prepare_seal(result)
+            action = self._choose_action(result)
+            is_released = action in (Action.RELEASE, Action.COMMIT_AND_RELEASE)
+            response = None if is_released else self._record(result, action)
         except BaseException as error:  # noqa: BLE001 - raised again
             self._fail_to_record(result, error)
         if response is None:
-            self.close_generators(None)
-            self._abandon(None)
+            self._release(result, action)
             return
         self._seal_and_commit(response, result)
         self.log_sealed(response)
@@ -109,17 +114,21 @@ class TransactionalClaim(Claim):
         if self.block.outermost:
             require_replicated(self.connection)
 
-    def _prepare_seal(self, result: HandlerResult) -> RecordedResponse | None:
-        """Return the response to seal, or None to release the key."""
-        rule = self.policy.outcomes.decision(result.status, result.exception, result.judged_as)
-        is_success = result.status < 400 and result.exception is None and rule is Decision.SEAL
-        if not is_success or self.health.marked_for_rollback or self.health.connection_lost:
-            facts = self._gather_facts(result, rule)
-            action = decide(facts)
-            self._carry_out(action, facts)
-            if action is Action.RELEASE:
-                return None
+    def _choose_action(self, result: HandlerResult) -> Action:
+        ruling = self.policy.outcomes.rule_on(result.status, result.exception, result.judged_as)
+        is_success = result.status < 400 and result.exception is None and ruling.decision is Decision.SEAL
+        if is_success and not (self.health.marked_for_rollback or self.health.connection_lost):
+            return Action.SEAL
+        facts = self._gather_facts(result, ruling)
+        action = decide(facts)
+        self._carry_out(action, facts)
+        return action
+
+    def _record(self, result: HandlerResult, action: Action) -> RecordedResponse:
+        """Return the response to seal."""
         response = result.record()
+        if action is Action.SEAL_UNTIL_CORRECTED:
+            response = corrections.note_correctable(response, self)
         self._require_intact(result)  # After record(), because a stream or a codec could break the transaction.
         hit_failpoint("before_seal")
         self.stop_renewal()
@@ -135,6 +144,11 @@ class TransactionalClaim(Claim):
 
     def _seal_and_commit(self, response: RecordedResponse, result: HandlerResult) -> None:
         """Return only if the response is committed, together with the effect."""
+        if self.corrected:
+            try:
+                corrections.take_place(self, self.corrected)
+            except BaseException as error:  # noqa: BLE001 - raised again
+                self._fail_to_seal(error)
         hooks = self.transactions.isolate_hooks()
         if self._seal_with_commit(response, hooks):
             return
@@ -197,8 +211,6 @@ class TransactionalClaim(Claim):
             run_dropped_hooks(hooks.get(self.store.alias, []))
             return
         if is_rolled_back(error):  # by a deferred constraint or a trigger of the project
-            if isinstance(error, IntegrityError):
-                self._warn(_DEFERRED_CONSTRAINT)
             self._abandon(error)
             raise error
         if record is not None:
@@ -213,10 +225,26 @@ class TransactionalClaim(Claim):
         """Undo what the handler has written, but not the claim, and leave a transaction that can commit."""
         raise NotImplementedError
 
-    def undo(self, error: BaseException | None = None) -> None:
-        super().undo(error)
-        self.has_undone_exception |= error is not None
+    def note_exception(self, error: BaseException) -> None:
+        """Undo the view's writes unless they may stay. If they may, the exception handler's response decides."""
+        super().note_exception(error)
         self._explain(error)
+        is_server_error = (declared_status(error) or 0) >= 500
+        if self.policy.rollback_on_exception or is_server_error or not self._is_intact():
+            self._undo(error)
+
+    def keeps_writes_after(self, error: BaseException) -> bool:
+        if self.policy.rollback_on_exception or self.transactions.is_request_atomic(self.store.alias):
+            return False
+        self.close_generators(error)
+        return self._is_intact() and self.writes.find() is not Written.NOTHING
+
+    def _is_intact(self) -> bool:
+        return not self.transactions.find_broken() and self._find_faulty_alias() is None
+
+    def _undo(self, error: BaseException | None = None) -> None:
+        """Undo the view's writes, so that an exception handler or the seal can use the transaction."""
+        self._has_undone_writes = True
         self._update_health()
         self.health.marked_for_rollback |= self.transactions.find_broken()
         self.guards.patches.is_ending = True  # The cursors of the view end with its writes.
@@ -229,6 +257,7 @@ class TransactionalClaim(Claim):
             # Do not hide the view's exception behind this one. The broken transaction is rolled back at the end.
             if not self.store.may_be_lost_race(error):  # Galera has rolled back already.
                 logger.exception("%s: the writes of the view could not be undone separately.", self.row.id)
+        self.writes.note_rollback()
         # If a ROLLBACK fails, Django reconnects. The new connection lacks the project's settings, such as the tenant.
         if self.block.connection.connection is not driver and not self.health.closed_by_view:
             self.health.connection_lost = True
@@ -257,7 +286,26 @@ class TransactionalClaim(Claim):
         self.health.marked_for_rollback |= broken
         self.health.broken_by_view = self.store.alias in broken
         if self.health.broken_by_view:
-            self.undo()
+            self.close_generators(None)
+            self._undo()
+
+    def _release(self, result: HandlerResult, action: Action) -> None:
+        self.close_generators(None)
+        if action is Action.RELEASE:
+            self._abandon(None)
+            return
+        hit_failpoint("before_release")
+        self.stop_renewal()
+        self.transactions.isolate_hooks()
+        try:
+            self.store.release(self.row.id, self.row.owner_token)
+            self._commit(result)
+        except BaseException as error:
+            self._abandon(error)
+            raise
+        logger.info("%s is released.", self.row.id)
+        self.ended, self._has_committed_release = RequestOutcome.RELEASED, True
+        hit_failpoint("after_release")
 
     def _abandon(self, error: BaseException | None) -> None:
         """Roll back and release the key.
@@ -266,6 +314,8 @@ class TransactionalClaim(Claim):
         """
         hit_failpoint("before_release")
         self._explain(error)
+        if self.corrected:
+            self.row = corrections.place_beside(self.row)  # The rollback takes back what take_place() has done.
         if self.is_raw_driver_error(error):
             db.set_errors(self.connection, True)
         if error is not None:
@@ -316,17 +366,24 @@ class TransactionalClaim(Claim):
             raise StoreUnavailable(error_class(error)) from error
         raise error
 
-    def _gather_facts(self, result: HandlerResult, rule: Decision) -> Facts:
+    def _gather_facts(self, result: HandlerResult, ruling: Ruling) -> Facts:
         self._update_health()
+        # After a deadlock outside the view's own blocks, MariaDB has silently rolled back the whole transaction.
+        may_have_lost_writes = self.health.had_operational_error and self.writes.has_failed_query
+        keeps_writes = result.is_refusal and not ruling.forces_release and not may_have_lost_writes
+        is_released_anyway = result.status >= 400 and ruling.decision is Decision.RELEASE
+        if result.exception is not None and not (keeps_writes or is_released_anyway or self._has_undone_writes):
+            self._undo()
         return Facts(
-            rule=rule,
+            rule=ruling.decision,
             status=result.status,
             raised=result.exception is not None,
             may_have_saved=result.may_have_saved,
+            keeps_writes=keeps_writes,
             health=self.health,
             key_alias=self.store.alias,
             broken_aliases=self.transactions.find_broken(),
-            has_written=self._has_written,
+            find_writes=self.writes.find,
             has_fault=lambda: self._find_faulty_alias() is not None,
         )
 
@@ -336,11 +393,12 @@ class TransactionalClaim(Claim):
             self.require_connection()  # It is lost, so this raises the error for a 503.
         elif action is Action.REFUSE:
             self._refuse(self._find_faulty_alias() or min(facts.broken_aliases, default=self.store.alias))
-        elif action is Action.RELEASE:
+        elif action in (Action.RELEASE, Action.COMMIT_AND_RELEASE):
             if facts.rule is Decision.SEAL:
                 logger.info("%s: the view refused the request after a database error, which may pass.", self.row.id)
         else:
             if action is Action.UNDO_AND_SEAL:
+                self._has_undone_writes = True
                 self.undo_writes()
             if facts.cannot_commit or self.health.broken_by_view:
                 self.guards.repeat_resets()
@@ -357,17 +415,6 @@ class TransactionalClaim(Claim):
         error = BrokenTransaction(f"The transaction on {alias!r} is not committed: {cause}.")
         logger.error("%s: %s", self.row.id, *error.args)
         raise error
-
-    def _has_written(self) -> bool:
-        """Return whether a release would undo something that the view has done."""
-        used = [block.connection for block in self.transactions.blocks.values()]
-        # A task that waits for the COMMIT leaves no trace in the database.
-        if any(has_new_hooks(each, self._hooks_before.get(each.alias, 0)) for each in used):
-            return True
-        # The view may have written to other databases too. Only those of the same vendor as the key's are asked.
-        vendor = self.block.connection.vendor
-        asked = [each for each in used if each.vendor == vendor and not cannot_commit(each)]
-        return any(store_for(each.alias).has_written() for each in asked if is_begun(each))
 
 
 def _follows_failed_query(error: BaseException | None) -> bool:

@@ -34,6 +34,12 @@ RAISED = (":raised", "true")
 PROCESSED = (":processed", "true")
 """This notes that the body already has the changes of each ``process_template_response`` of the middleware."""
 
+CORRECTABLE = ":correctable"
+"""The name of a note that a refusal is recorded only for its writes. Its value names who may correct the request."""
+
+REFUSED_BEFORE = ":refused-before"
+"""The name of a note with the fingerprint of an earlier request under the key, which has written and was refused."""
+
 GIVEN_UP = ":given-up"
 """The name of a note that says why a call was given up. The seal deletes the steps and the reason of a key."""
 

@@ -1,7 +1,8 @@
 """Which responses are recorded, and which release the key.
 
-A recorded response answers every retry. If a response releases the key, the writes of the view are rolled back, and the
-next request with the key runs. So only a response that another attempt can change should release the key.
+A recorded response answers every retry. If a response releases the key, the next request with the key runs. So only a
+response that another attempt can change should release the key, and only if that attempt repeats no write: a 5xx rolls
+the view's writes back, and a 4xx that follows a write is recorded with it (``claims.failures``).
 
 If the status of a response says too little, such as 200 for a form that is shown again with its errors,
 ``http.recording`` gives these rules another status to judge by.
@@ -17,7 +18,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
-from typing import Any
+from typing import Any, NamedTuple
 
 from .deprecation import warn
 from .former_fields import former_field
@@ -28,9 +29,18 @@ class Decision(str, Enum):
     RELEASE = "release"
 
 
+class Ruling(NamedTuple):
+    decision: Decision
+    forces_release: bool = False
+    """The key is released even after a refusal whose view has written, so those writes are rolled back."""
+
+
 RELEASED_STATUSES = frozenset({400, 401, 403, 404, 405, 406, 408, 412, 413, 415, 423, 425, 428, 429, 431})
 """The view did nothing, and the same intent can succeed later: failures of validation, authentication, permissions,
 routing, throttling, locks and preconditions (RFC 9110, RFC 4918, RFC 6585, RFC 8470)."""
+
+_PRECONDITION_STATUSES = (412, 428)
+"""Their retry differs only in ``If-Match``, which is not compared, so it would get a recorded refusal for ever."""
 
 
 def _translate_release(release: Collection[int], **others: Any) -> dict[str, Any]:
@@ -53,7 +63,8 @@ class OutcomeRules:
 
     The rules are tried in the order of the arguments, and the first one that applies wins. If no rule applies, the
     decision is RELEASE for errors that a retry may overcome, such as 400, 403, every 5xx and a 4xx with
-    ``Retry-After``. All other responses are recorded.
+    ``Retry-After``. All other responses are recorded. So is a 4xx after the view has written, except 412 and 428,
+    whereas a RELEASE from one of your rules always rolls the writes back.
 
     An exception is judged by its own ``status_code``. For example, the REST framework's ``ValidationError`` has 400,
     so the decision is RELEASE even if your exception handler sends it as 422.
@@ -93,6 +104,20 @@ class OutcomeRules:
 
         :param judged_as: a status to decide by, instead of the response's or the exception's.
         """
+        return self.rule_on(status, exception, judged_as).decision
+
+    def rule_on(self, status: int, exception: BaseException | None, judged_as: int | None) -> Ruling:
+        if chosen := self._apply_rules(status, exception, judged_as):
+            return Ruling(chosen, forces_release=chosen is Decision.RELEASE)
+        judged = judged_as or declared_status(exception) or status
+        if status in _PRECONDITION_STATUSES or declared_status(exception) in _PRECONDITION_STATUSES:
+            return Ruling(Decision.RELEASE, forces_release=True)
+        if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:
+            return Ruling(Decision.RELEASE)
+        return Ruling(Decision.SEAL)
+
+    def _apply_rules(self, status: int, exception: BaseException | None, judged_as: int | None) -> Decision | None:
+        """Return the decision of the project's first rule that applies."""
         if self.decide is not None:
             decided = self.decide(status, exception)
             if decided is not None:
@@ -110,12 +135,7 @@ class OutcomeRules:
             # The status of an exception's response was chosen by the exception handler, and not by the view.
             status_of_view = declared or judged
 
-        for each in (status_of_view, judged):
-            if each in self.by_status:
-                return self.by_status[each]
-        if judged in RELEASED_STATUSES or judged >= 500 or status >= 500:
-            return Decision.RELEASE
-        return Decision.SEAL
+        return self.by_status.get(status_of_view) or self.by_status.get(judged)
 
 
 def declared_status(exception: BaseException | None) -> int | None:

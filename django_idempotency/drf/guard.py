@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property, partial
 from typing import Any
 
@@ -27,6 +28,7 @@ from ..http.bodies import has_broken_off, stop_buffering
 from ..http.layers import dotted_path
 from ..http.plan import Plan
 from ..http.requests import has_key, read_method_overrides
+from ..internals.django.db_patches import ignoring_set_rollback
 from ..internals.django.responses import post_render_callbacks
 from ..transactions.errors import is_connection_failure
 from .compact import with_compact_records
@@ -129,7 +131,9 @@ class Guard(ViewReader):
             self._replace_handlers()
 
         def note_and_handle(exc: Exception, *args: Any, **kwargs: Any) -> Any:
-            return handle_exception(self._before_exception_handler(exc), *args, **kwargs)
+            exc = self._before_exception_handler(exc)
+            with self._sparing_key_transaction():
+                return handle_exception(exc, *args, **kwargs)
 
         self._replace_handlers()
         self._view.initial = initial_and_guard  # type: ignore[method-assign]
@@ -185,16 +189,19 @@ class Guard(ViewReader):
                 return make_placeholder(self._replacement)
             if has_broken_off(self.request):  # The handler could take the body for an empty one.
                 raise exceptions.ParseError(_INCOMPLETE)  # noqa: TRY301
+            if self.claim and self.claim.writes:
+                self.claim.writes.enter_handler()
             return handler(*args, **kwargs)
         except Exception as error:
             if self.is_refusal(error, from_handler=True):
                 return self._refuse_in_handler(error)
             self.exception = error
-            if self.claim and self._calls == 1:  # In a batch, this would undo earlier items too, so _finish decides.
-                self.claim.undo(error)
+            if self.claim and self._calls == 1:  # In a batch, this could undo earlier items too, so _finish decides.
+                self.claim.note_exception(error)
             raise
         finally:
             self._is_running = False
+            self.leave_handler()
             if self.claim and (self._runs_code_after_handler or self.exception is not None):
                 self.claim.guards.record_resets()  # The project may still RESET a setting in the transaction.
 
@@ -301,6 +308,24 @@ class Guard(ViewReader):
         stop_buffering(self.request)  # Logging the first bytes of an upload must not buffer all of it.
         return exc
 
+    def _sparing_key_transaction(self) -> AbstractContextManager[None]:
+        """The default exception handler rolls back any open block if the settings have ATOMIC_REQUESTS.
+
+        Under ``non_atomic_requests``, that block is the key's, and without a key the writes would stay.
+        """
+        connection = self.claim.connection if self.claim and self.claim.writes else None
+        if connection and connection.settings_dict["ATOMIC_REQUESTS"]:
+            if not self.transactions.is_request_atomic(connection.alias):
+                return ignoring_set_rollback(connection)
+        return nullcontext()
+
+    def handle_exception(self, error: Exception) -> HttpResponseBase:
+        view = self._view
+        response = view.handle_exception(error)
+        view.headers = view.default_response_headers  # The first finalize_response has popped Vary from them.
+        vars(view)["response"] = view.finalize_response(view.request, response, *view.args, **view.kwargs)
+        return view.response
+
     def _has_skipped_handler(self, response: HttpResponseBase) -> bool:
         """Return whether ``dispatch`` has reported a success by itself, although the request needs a claim."""
         is_success = not self._handled_exception and 200 <= response.status_code < 300
@@ -339,7 +364,7 @@ class Guard(ViewReader):
         if response.status_code < 400:
             self.exception = None
         elif self.claim and self.exception is not None:
-            self.claim.undo(self.exception)
+            self.claim.note_exception(self.exception)
 
     # --- safe requests, for which call() has patched nothing ---
 

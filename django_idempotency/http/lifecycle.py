@@ -8,9 +8,9 @@ from collections.abc import Callable, Generator, Mapping
 from typing import Any, TypeGuard, cast
 from weakref import ref
 
-from django.core.exceptions import BadRequest, ImproperlyConfigured, PermissionDenied, SuspiciousOperation
-from django.db import Error as DatabaseFailure
-from django.http import Http404, HttpRequest, HttpResponse
+from django.core.exceptions import ImproperlyConfigured
+from django.db import Error as DatabaseFailure, IntegrityError
+from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 from django.utils.functional import SimpleLazyObject
 
@@ -21,26 +21,31 @@ from ..core.keys import record_id
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import IdempotencyMode
 from ..failpoints import hit_failpoint
+from ..notices import warn_once
 from ..signals import report
 from ..transactions.errors import is_connection_failure
 from ..transactions.on_commit import report_after_commits
 from ..transactions.request import RequestTransactions
 from .bodies import stop_buffering
+from .exceptions import CLIENT_ERRORS, respond_to_refusal
 from .plan import Plan
 from .problems import problem_response
 from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .results import Render, render_result, warn_if_redirect_is_lost
+from .senders import name_sender
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
 from .special_cases.tenants import warn_if_tenants_share_keys
-from .special_cases.undone_writes import ViewWrites
 
 logger = logging.getLogger("django_idempotency")
 
-_DJANGO_CLIENT_ERRORS = (BadRequest, Http404, PermissionDenied, SuspiciousOperation)
+_DEFERRED_CONSTRAINT = (
+    "%s has violated a deferred constraint, as Django's foreign keys are. With a key, that is checked at the COMMIT "
+    "after the view. To catch it in the view, end your atomic() block with connection.check_constraints()."
+)
 
 Lifecycle = Generator[None, HttpResponseBase, HttpResponseBase]
 
@@ -63,9 +68,8 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
     del keyed  # It may hold a large body.
 
     # Run.
-    writes = ViewWrites(claim)
     response = yield
-    writes.stop()
+    adapter.leave_handler()
     hit_failpoint("after_effect")
 
     # Record.
@@ -76,8 +80,13 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
 
     # Seal or release, and commit.
     adapter.claim = None  # If finish() fails, it rolls back by itself.
-    operation_response = claim.finish(result)
-    writes.warn_if_undone(claim, result, plan.endpoint)
+    try:
+        operation_response = claim.finish(result)
+    except IntegrityError as error:
+        # Under ATOMIC_REQUESTS, no exception handler sees this error without a key either.
+        if adapter.transactions.is_request_atomic(claim.store.alias):
+            raise
+        return adapter.handle_deferred_constraint(error, plan)
     if adapter.session:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:
@@ -125,7 +134,7 @@ class FrameworkAdapter(Reader):
         self._thread = threading.get_ident()
         try:
             try:
-                return call(*args)
+                return self._call_and_respond(call, args)
             except BaseException as error:
                 self.abandon(error)
                 raise
@@ -138,6 +147,19 @@ class FrameworkAdapter(Reader):
             if not self.is_refusal(error):
                 raise
             return self.refuse(error)
+
+    def _call_and_respond(self, call: Callable[..., HttpResponseBase], args: tuple[Any, ...]) -> HttpResponseBase:
+        try:
+            return call(*args)
+        except Exception as error:
+            if self.claim is None or self._lifecycle is None or isinstance(error, IdempotencyError):
+                raise
+            self.leave_handler()
+            response = respond_to_refusal(self.request, error, self.claim)
+            if response is None:
+                raise
+            self.exception = error
+        return self.leave(response)
 
     def enter(self, plan: Plan) -> HttpResponse | None:
         """Run the lifecycle up to the handler. Return the recorded response, or None if the handler must run.
@@ -170,20 +192,27 @@ class FrameworkAdapter(Reader):
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
         warn_if_tenants_share_keys(plan, self.request, keyed)
+        keyed.sender = name_sender(self.request, self.view_request, keyed.content)
         self.scope_and_key = keyed.scope, keyed.key
         if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
             self.session = SessionKeeper(self.request)
+
+    def leave_handler(self) -> None:
+        """What the framework writes from now on, as in an exception handler, is no reason to record a refusal."""
+        if self.claim and self.claim.writes:
+            self.claim.writes.leave_handler()
 
     def leave(self, response: HttpResponseBase) -> HttpResponseBase:
         """Run the rest of the lifecycle, and return the response to send.
 
         :raises IdempotencyError: send this error instead.
         """
-        if self._lifecycle is not None:
+        lifecycle, self._lifecycle = self._lifecycle, None
+        if lifecycle is not None:
             if self.is_guest:
                 keep_former_name(self.request)
             try:
-                self._lifecycle.send(response)
+                lifecycle.send(response)
             except StopIteration as end:
                 response = end.value
         if unprotected := self.unprotected:
@@ -199,6 +228,21 @@ class FrameworkAdapter(Reader):
 
     def refuse(self, error: IdempotencyError) -> HttpResponseBase:
         return problem_response(error)
+
+    def handle_exception(self, error: Exception) -> HttpResponseBase:
+        """Return what the framework's exception handler makes of ``error``, or raise it."""
+        raise error
+
+    def handle_deferred_constraint(self, error: IntegrityError, plan: Plan) -> HttpResponseBase:
+        """Without a key, the view would have raised this error of the COMMIT. Everything has been rolled back."""
+        try:
+            response = self.handle_exception(error)
+        except IntegrityError:
+            warn_once(plan.endpoint, _DEFERRED_CONSTRAINT, plan.endpoint)
+            raise
+        if self.session:
+            self.session.after_commit(response.status_code)
+        return response
 
     def is_refusal(self, error: Exception, *, from_handler: bool = False) -> TypeGuard[IdempotencyError]:
         """Return ``True`` if ``error`` is sent to the client as a problem document, ``False`` if it propagates.
@@ -220,7 +264,7 @@ class FrameworkAdapter(Reader):
         :returns: whether the error is dropped. Pass any response to ``leave`` then, which sends the sealed one.
         """
         claim = self.claim
-        if not (isinstance(error, _DJANGO_CLIENT_ERRORS) and claim is not None and claim.sealed):
+        if not (isinstance(error, CLIENT_ERRORS) and claim is not None and claim.sealed):
             return False
         logger.warning("%s is sealed, so the refusal of its view is not sent.", claim.row.id, exc_info=error)
         return True
@@ -231,7 +275,7 @@ class FrameworkAdapter(Reader):
         :raises IdempotencyError: send this error instead.
         """
         claim, self.claim, self._lifecycle = self.claim, None, None
-        is_refused_by_view = claim is not None and isinstance(error, _DJANGO_CLIENT_ERRORS)
+        is_refused_by_view = claim is not None and isinstance(error, CLIENT_ERRORS)
         if claim is None:
             unfinished = find_current_claim()
             if unfinished and unfinished.transactions is self.transactions:

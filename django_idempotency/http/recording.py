@@ -60,6 +60,8 @@ def render_and_classify(
         final = _complete_response(request, render() if callable(render) else response)
         status, judged_as = final.status_code, _effective_status(response, exception)
     is_success = status < 400
+    # A provider cannot correct an event, so its next delivery must run.
+    is_refused = is_refusal(status, exception) and not plan.is_webhook
 
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
@@ -78,7 +80,19 @@ def render_and_classify(
         status = 400
     if exception is None and any(have_errors):
         judged_as = 400
-    return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success)
+    return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success, is_refused)
+
+
+def is_refusal(status: int, exception: BaseException | None) -> bool:
+    """Return whether a response tells of a request that its view has refused, and not of a success or a crash."""
+    if status >= 400 or exception is None:
+        return 400 <= status < 500
+    # Some projects send every error with status 200, and a code in the body.
+    return (declared_status(exception) or _find_known_status(exception) or 500) < 500
+
+
+def _find_known_status(exception: BaseException) -> int | None:
+    return next((status for cls, status in _EXCEPTION_STATUSES.items() if isinstance(exception, cls)), None)
 
 
 def _complete_response(request: HttpRequest, final: object) -> HttpResponseBase:
@@ -136,7 +150,7 @@ def _effective_status(response: HttpResponseBase, exception: BaseException | Non
         return 400
     if exception is None or declared is not None:
         return None
-    known = next((status for cls, status in _EXCEPTION_STATUSES.items() if isinstance(exception, cls)), None)
+    known = _find_known_status(exception)
     # Some projects send every error with status 200, and a code in the body.
     if known is None and response.status_code < 400:
         return 500

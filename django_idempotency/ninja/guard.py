@@ -87,8 +87,9 @@ class Guard(FrameworkAdapter):
         return plan.endpoint if plan else None
 
     def _run_guarded(self, operation: Operation) -> HttpResponseBase:
+        self._api = operation.api
         # The checks pass their errors to the handler of the operation that they belong to.
-        handled = handle_errors_by(operation, partial(self._undo_and_handle, operation))
+        handled = handle_errors_by(operation, partial(self._note_and_handle, operation))
         run: Any = type(operation).run
         if operation.is_async:
             run = to_sync(run)
@@ -96,7 +97,7 @@ class Guard(FrameworkAdapter):
         guarded = copy_with_checks(handled, partial(check_and_claim, operation, checks_of(handled)))
         response: HttpResponseBase = run(guarded, self.request, **self.kwargs)
         if self.claim and operation.is_async and self.exception is not None:
-            self.claim.undo(self.exception)
+            self.claim.note_exception(self.exception)
         if isinstance(self.exception, ValidationError):
             # Ninja sends 422, which would be recorded. But the corrected request must find the key free. This comes
             # after the exception handlers, because one of the project may read the status.
@@ -113,16 +114,20 @@ class Guard(FrameworkAdapter):
         refusal: HttpResponse | None = await checks(request)
         return refusal or await sync_to_async(self._claim)(operation)
 
-    def _undo_and_handle(self, operation: Operation, request: HttpRequest, error: Exception) -> HttpResponse:
+    def _note_and_handle(self, operation: Operation, request: HttpRequest, error: Exception) -> HttpResponse:
         self._note(error)
         if self.claim and not operation.is_async:  # An event loop must not wait for the database.
-            self.claim.undo(error)
+            self.claim.note_exception(error)
+        self.leave_handler()
         try:
             return operation.api.on_exception(request, error)
         except Exception as unhandled:
             if not self.ignore_error_after_seal(unhandled):
                 raise
             return HttpResponse()
+
+    def handle_exception(self, error: Exception) -> HttpResponseBase:
+        return self._api.on_exception(self.request, error)
 
     def _claim(self, operation: Operation) -> HttpResponse | None:
         """Return the recorded response, or None if the function must run."""

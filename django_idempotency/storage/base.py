@@ -187,10 +187,6 @@ class Store(Protocol):
         """
         ...
 
-    def has_written(self) -> bool:
-        """Return whether the open transaction has written since the claim, or False if the database cannot tell."""
-        ...
-
     def now(self) -> float:
         """Return the time in seconds since the epoch, by the clock that measures leases.
 

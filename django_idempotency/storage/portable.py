@@ -242,9 +242,6 @@ class PortableStore:
         nothing_happened = Q(steps__isnull=True) & ~Q(mode=IdempotencyMode.ATOMIC.value)
         return self._delete(self._as_seen(seen).filter(Q() if whatever_happened else nothing_happened))
 
-    def has_written(self) -> bool:
-        return False
-
     def now(self) -> float:
         return datetime.now(timezone.utc).timestamp()
 

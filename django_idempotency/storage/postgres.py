@@ -32,7 +32,7 @@ from ..core.states import (
     Sealing,
     Verdict,
 )
-from ..internals.django.db import count_savepoints, has_other_wrappers, supports_multiple_statements
+from ..internals.django.db import has_other_wrappers, supports_multiple_statements
 from ..internals.django.db_savepoints import SentSavepoint
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate, transient_cause
@@ -54,15 +54,6 @@ UPDATE idempotency_key_in_flight SET
 WHERE id = %s AND owner_token = %s
 """
 _FIND = "SELECT idempotency_record_v2(k)::text, k.response_body FROM idempotency_key AS k WHERE k.id = %s"
-# A transaction, and each savepoint in it, gets an id when it writes, and holds a lock on that id. If the write was in a
-# block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
-_HAS_WRITTEN = """
-SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock') > %s
-    AND count(*) FILTER (
-        WHERE mode = 'RowExclusiveLock' AND relkind = 'r' AND relname !~ '^idempotency_key_(in_flight|sealed)'
-    ) > 0
-FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
-"""
 _NOW = f"SELECT extract(epoch FROM clock_timestamp())::float8, {PRIMARY}"  # noqa: S608
 _TAKE = """
 UPDATE idempotency_key_in_flight AS taken SET
@@ -306,10 +297,6 @@ class PostgresStore:
     def release_seen(self, seen: ClaimVersion, *, whatever_happened: bool) -> bool:
         arguments = (seen.id, seen.owner_token, seen.lease_expires_at, whatever_happened)
         return self._changed(_RELEASE_SEEN, arguments) == 1
-
-    def has_written(self) -> bool:
-        # The claim comes before the innermost savepoint or transaction, so all others have an id already.
-        return bool(self._value(_HAS_WRITTEN, (count_savepoints(connections[self.alias]),)))
 
     def now(self) -> float:
         now, primaries[connections[self.alias]] = self._row(_NOW, ())

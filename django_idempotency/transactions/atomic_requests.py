@@ -94,6 +94,9 @@ class AtomicRequests(RequestTransactions):
                 defer_hooks(connection, connections[last])
         super().commit(last)
 
+    def is_request_atomic(self, alias: str) -> bool:
+        return alias in self._request_atomics
+
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:
         alias = connection.alias
         return alias not in self.blocks and db.find_blocks(connection)[-1:] == [self._request_atomics.get(alias)]

@@ -128,6 +128,10 @@ class RequestTransactions:
     def begin_others_again(self, alias: str) -> None:
         """Roll back the transactions on all databases except ``alias``, and begin them again."""
 
+    def is_request_atomic(self, alias: str) -> bool:  # noqa: ARG002
+        """Return whether the view would run in a transaction on ``alias`` without a key too."""
+        return False
+
     def only_request_atomic_is_open(self, connection: BaseDatabaseWrapper) -> bool:  # noqa: ARG002
         return False
 

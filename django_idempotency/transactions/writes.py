@@ -29,7 +29,8 @@ _MOST_UNREAD = 50
 # block that was rolled back, it keeps the id and the lock on a sequence, but not the lock on the table.
 _LOCKS = """
 SELECT count(*) FILTER (WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock'),
-    array_agg(relname::text) FILTER (WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relkind IN ('r', 'm'))
+    array_agg(relname::text)
+        FILTER (WHERE mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relkind IN ('r', 'm'))
 FROM pg_locks LEFT JOIN pg_class ON pg_class.oid = relation WHERE pid = pg_backend_pid()
 """
 

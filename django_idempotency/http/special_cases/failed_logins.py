@@ -1,6 +1,7 @@
 """Keep what the receivers of ``user_login_failed`` have written, as django-axes does to lock a caller out.
 
-A wrong password usually ends in a 403, which rolls the view back. A key must not give a caller unlimited guesses.
+A refusal usually keeps them anyway. But a rule of the project, a webhook's policy or ``rollback_on_exception`` may roll
+it back, and a key must not give a caller unlimited guesses.
 """
 
 from __future__ import annotations
@@ -19,7 +20,6 @@ from ...claims.transactional import TransactionalClaim
 from ...core.contexts import contextmanager
 from ...internals.django.signals import Receiver
 from ...transactions.watching import is_write
-from .undone_writes import repeated_after_rollback
 
 logger = logging.getLogger("django_idempotency")
 
@@ -36,7 +36,7 @@ def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **argument
     # A copy, because the receiver may note on the request that it has counted this failure.
     again = partial(receiver, **arguments | {"request": copy(arguments.get("request"))})
     aliases = [block.connection.alias for block in claim.transactions.blocks.values()]
-    with _watch_writes(aliases) as written, repeated_after_rollback():
+    with _watch_writes(aliases) as written:
         try:
             return receiver(**arguments)
         finally:  # It may count the failure and then raise, to refuse a caller who is locked out.
@@ -45,7 +45,7 @@ def _call_and_watch(claim: TransactionalClaim, receiver: Receiver, /, **argument
 
 
 def _call_if_undone(claim: TransactionalClaim, again: Callable[[], object], aliases: list[str]) -> None:
-    if claim.ended is None and not claim.has_undone_exception and not claim.health.broken_by_view:
+    if not claim.has_rolled_back:
         return
     with _watch_writes(aliases) as written:
         try:

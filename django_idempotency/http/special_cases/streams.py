@@ -1,19 +1,14 @@
-"""Say what a key has changed for a streamed response, which is read before the commit to record it."""
+"""Record a streamed response, whose beginning is read before the commit, and whose rest is sent after it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from time import monotonic
 from typing import Any
 
-from django.db import Error as DatabaseFailure
-
 from ...claims.claim import Claim
 from ...core.states import RecordedResponse
 from ...notices import warn_once
-from ...transactions import sqlstates
-from ...transactions.errors import sqlstate
 from ..plan import Plan
 
 _SLOW = 2.0  # seconds
@@ -21,10 +16,6 @@ _SLOW = 2.0  # seconds
 _WAY_OUT = "With max_response_bytes=0, only its first chunk is read before the commit, and a retry gets 410."
 _HELD_BACK = f"%s streams its response. With a key, nothing is sent until the stream is recorded. {_WAY_OUT}"
 _FAILED = f"The stream of %s has failed while it was recorded for its key, so the view is rolled back. {_WAY_OUT}"
-_CURSOR_ENDED = (
-    "The stream of %s has lost its cursor at the commit of its key. Read the rows without iterator(), or raise "
-    "max_response_bytes above the size of the response."
-)
 
 
 def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
@@ -45,14 +36,5 @@ def capture_stream(plan: Plan, response: Any, claim: Claim) -> RecordedResponse:
     if response.get("Content-Type", "").startswith("text/event-stream") or monotonic() - began > _SLOW:
         warn(_HELD_BACK)
     if recorded.body is None:
-        response.streaming_content = _watch_rest(plan.endpoint, response.streaming_content)
+        claim.guards.patches.save_remaining_rows()
     return recorded
-
-
-def _watch_rest(endpoint: str, chunks: Iterator[bytes]) -> Iterator[bytes]:
-    try:
-        yield from chunks
-    except DatabaseFailure as error:
-        if sqlstate(error) == sqlstates.INVALID_CURSOR_NAME:
-            warn_once(endpoint, _CURSOR_ENDED, endpoint)
-        raise

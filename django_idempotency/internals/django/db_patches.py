@@ -5,20 +5,27 @@ it.
 
 ``chunked_cursor`` serves ``QuerySet.iterator()``. The garbage collector closes an unfinished one at any time, perhaps
 in another request. Django then closes a cursor that has ended with its transaction, and that error silently breaks the
-present one. It can also deadlock on a driver lock that its own thread holds.
+present one. It can also deadlock on a driver lock that its own thread holds. A streamed response may
+also outlive the transaction, and with it the cursor that it reads.
 """
 
 from __future__ import annotations
 
+import pickle
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from tempfile import TemporaryFile
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from django.db import Error as DatabaseFailure
 from django.db.backends.base.base import BaseDatabaseWrapper
+
+from ...core.contexts import contextmanager
+
+_ROWS_PER_CHUNK = 2000
 
 
 class Patches:
@@ -27,6 +34,9 @@ class Patches:
 
     _holdable_cursors: WeakSet[Any] | None = None
     """The server-side cursors that were opened outside a transaction (``WITH HOLD``)."""
+
+    _cursors: WeakSet[Any] | None = None
+    """The server-side cursors that end with their transaction."""
 
     def __init__(self) -> None:
         self._replaced: dict[tuple[BaseDatabaseWrapper, str], Callable[[], Any] | None] = {}
@@ -59,6 +69,15 @@ class Patches:
                     cursor.close()
             cursor.close = _build_silent_close(cursor)
 
+    def save_remaining_rows(self) -> None:
+        """Let each unfinished ``iterator()`` go on after the COMMIT, from a temporary file.
+
+        ``WITH HOLD`` would make the server do so, but cannot be added to an open cursor, and fails behind a pooler.
+        """
+        for cursor in list(self._cursors or ()):
+            if not cursor.closed and cursor.description:
+                _save_rows(cursor)
+
     def _open(self, connection: BaseDatabaseWrapper, open_cursor: Callable[[], Any]) -> Any:
         cursor = open_cursor()
         if not connection.in_atomic_block:
@@ -85,7 +104,28 @@ class Patches:
                 close_silently()
 
         cursor.close = close_if_it_exists
+        self._cursors = self._cursors or WeakSet()
+        self._cursors.add(cursor)
         return cursor
+
+
+def _save_rows(cursor: Any) -> None:
+    file = TemporaryFile()  # noqa: SIM115 - It lives as long as the cursor.
+    finalize(cursor, file.close)
+    while rows := cursor.fetchmany(_ROWS_PER_CHUNK):
+        pickle.dump(rows, file)
+    pickle.dump([], file)
+    file.seek(0)
+    cursor.fetchmany = lambda _size: pickle.load(file)  # noqa: S301 - Only this process can reach the file.
+
+
+@contextmanager
+def ignoring_set_rollback(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    vars(connection)["set_rollback"] = lambda _rollback: None
+    try:
+        yield
+    finally:
+        vars(connection).pop("set_rollback", None)
 
 
 def _roll_back_keeping_error_flag(connection: BaseDatabaseWrapper, roll_back: Callable[[str], None], sid: str) -> None:

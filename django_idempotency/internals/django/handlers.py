@@ -1,4 +1,4 @@
-"""Call ``process_template_response`` of the project's middleware from inside a view, and keep Django from repeating it.
+"""Call ``process_template_response`` and ``process_exception`` from inside a view, and keep Django from repeating them.
 
 Only the handler knows the instances of the middleware, and nothing leads from a request to its handler. New instances
 would lack what the real ones have noted about the request. A handler without such middleware stays as it is.
@@ -12,9 +12,12 @@ from typing import Any
 
 from asgiref.sync import SyncToAsync, iscoroutinefunction
 from django.core.handlers.base import BaseHandler
+from django.core.handlers.exception import response_for_exception
 from django.http import HttpRequest
 
 _HOOKS = "_idempotency_template_hooks"
+_EXCEPTION_HOOKS = "_idempotency_exception_hooks"
+_HANDLED = "_idempotency_handled_exception"
 _SKIPS = "_idempotency_skips_template_hooks"
 
 
@@ -31,32 +34,63 @@ def skips_template_hooks(response: object) -> bool:
     return getattr(response, _SKIPS, False)
 
 
+def exception_hooks_of(request: HttpRequest) -> Sequence[Any]:
+    return getattr(request, _EXCEPTION_HOOKS, tuple)()
+
+
+def call_exception_hooks(request: HttpRequest, error: Exception) -> Any:
+    """Return the response of the first ``process_exception`` that has one, or None."""
+    for hook in exception_hooks_of(request):
+        if response := hook(request, error):
+            return response
+    return None
+
+
+def skip_exception_hooks(request: HttpRequest, error: Exception, response: object) -> None:
+    """Let Django take ``response``, which may be None, instead of calling the hooks for this error again."""
+    setattr(request, _HANDLED, (error, response))
+
+
+def respond_to_exception(request: HttpRequest, error: Exception) -> Any:
+    """Return the response of ``handler404`` and its like, and log it as Django does."""
+    return response_for_exception(request, error)
+
+
 @cache  # Django calls ready() again when a test changes INSTALLED_APPS.
 def watch_handlers() -> None:
     """Prepare each handler that loads its middleware from now on."""
     load = BaseHandler.load_middleware
 
     @wraps(load)
-    def load_middleware(handler: Any, *args: Any, **kwargs: Any) -> None:
-        load(handler, *args, **kwargs)
-        if handler._template_response_middleware:
-            _share_hooks(handler)
+    def load_middleware(handler: Any, is_async: bool = False) -> None:
+        load(handler, is_async=is_async)
+        if adapted := handler._template_response_middleware:
+            hooks = [hook.func if isinstance(hook, SyncToAsync) else hook for hook in adapted]
+            _share(handler, _HOOKS, hooks, is_async=is_async)
+            handler._template_response_middleware = [_make_skippable(hook) for hook in adapted]
+        if hooks := handler._exception_middleware:
+            _share(handler, _EXCEPTION_HOOKS, hooks, is_async=is_async)
+            handler._exception_middleware = [_skip_if_handled(hook) for hook in hooks]
 
     BaseHandler.load_middleware = load_middleware  # type: ignore[method-assign,assignment]
 
 
-def _share_hooks(handler: Any) -> None:
-    adapted = handler._template_response_middleware
-    hooks = [hook.func if isinstance(hook, SyncToAsync) else hook for hook in adapted]
-
+def _share(handler: Any, name: str, hooks: list[Any], *, is_async: bool) -> None:
     def process_view(request: HttpRequest, *_: Any) -> None:
-        setattr(request, _HOOKS, lambda: hooks)  # In a function, so that a deep copy of the request leaves them alone.
+        setattr(request, name, lambda: hooks)  # In a function, so that a deep copy of the request leaves them alone.
 
     async def process_view_async(request: HttpRequest, *_: Any) -> None:
         process_view(request)
 
-    handler._view_middleware.insert(0, process_view_async if iscoroutinefunction(adapted[0]) else process_view)
-    handler._template_response_middleware = [_make_skippable(hook) for hook in adapted]
+    handler._view_middleware.insert(0, process_view_async if is_async else process_view)
+
+
+def _skip_if_handled(hook: Any) -> Callable[..., Any]:
+    def call(request: HttpRequest, error: Exception) -> Any:
+        handled, response = getattr(request, _HANDLED, (None, None))
+        return response if handled is error else hook(request, error)
+
+    return call
 
 
 def _make_skippable(hook: Any) -> Callable[..., Any]:

@@ -9,7 +9,6 @@ from django.db import connections
 
 from ...claims.claim import find_outermost_claim
 from ...claims.transactional import TransactionalClaim
-from ...core.request_outcomes import RequestOutcome
 from ...internals.django import db
 from ...internals.django.db_requests import has_opted_out
 
@@ -52,7 +51,7 @@ class Writes:
         """
         undone = set()
         for alias, description, _savepoints, claim in self._writes:
-            if not (claim.has_undone_exception or claim.ended is RequestOutcome.RELEASED):
+            if not claim.has_rolled_back:
                 continue
             is_atomic = connections[alias].settings_dict["ATOMIC_REQUESTS"] and not has_opted_out(view, alias)
             has_failed = has_raised or alias in claim.health.marked_for_rollback

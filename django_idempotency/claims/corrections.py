@@ -1,0 +1,65 @@
+"""Let a corrected request take the key of a refusal that was recorded only for its writes.
+
+Clients keep their key after a 400. But what has written must not run again, so the refusal stays in its place until
+another response is sealed, even if the correction crashes or is released. The correction therefore claims a second id
+beside it, for which its own duplicates wait, and moves into the place of the refusal in the transaction of its seal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from hashlib import sha256
+
+from ..core.errors import LeaseLost
+from ..core.headers import CORRECTABLE, REFUSED_BEFORE
+from ..core.keys import framed_digest, record_id, uuid8
+from ..core.request_outcomes import RequestOutcome
+from ..core.states import ClaimRow, Record, RecordedResponse
+from ..storage.replacing import replace_record
+from .claim import Claim
+
+MOST_CORRECTIONS = 100
+"""Each refused correction adds its fingerprint to the record. After so many, the client needs a new key."""
+
+
+def note_correctable(response: RecordedResponse, claim: Claim) -> RecordedResponse:
+    """Return the refusal with the notes that say who may correct it, and which contents have written."""
+    earlier = [] if claim.corrected is None else [*list_refused(claim.corrected)]
+    if len(earlier) >= MOST_CORRECTIONS:
+        return response
+    notes = [(REFUSED_BEFORE, f"{each.fingerprint_scheme} {each.fingerprint.hex()}") for each in earlier]
+    return replace(response, headers=(*response.headers, (CORRECTABLE, _hash(claim.sender)), *notes))
+
+
+def may_correct(record: Record, sender: str) -> bool:
+    return record.response is not None and (CORRECTABLE, _hash(sender)) in record.response.headers
+
+
+def _hash(sender: str) -> str:
+    return sha256(sender.encode(errors="surrogatepass")).hexdigest()
+
+
+def list_refused(record: Record) -> Iterator[Record]:
+    """Yield the record with the fingerprint of each request that has written under its key."""
+    yield record
+    for name, value in record.response.headers if record.response else ():
+        if name == REFUSED_BEFORE:
+            scheme, digest = value.split()
+            yield replace(record, fingerprint_scheme=int(scheme), fingerprint=bytes.fromhex(digest))
+
+
+def place_beside(row: ClaimRow) -> ClaimRow:
+    return replace(row, id=uuid8(framed_digest(row.scope, row.key, "correction")))
+
+
+def take_place(claim: Claim, refusal: Record) -> None:
+    """Replace the refusal by the claim, in the open transaction, so that the seal finds it under the id of its key.
+
+    :raises LeaseLost: another request has taken the claim over, or the refusal has expired.
+    """
+    row = replace(claim.row, id=record_id(claim.row.scope, claim.row.key))
+    if not (claim.store.release(claim.row.id, row.owner_token) and replace_record(claim.store.alias, refusal, row)):
+        claim.ended = RequestOutcome.FENCED
+        raise LeaseLost
+    claim.row = row
