@@ -184,12 +184,10 @@ SETTINGS: dict[str, Setting] = {
         importable=True,
     ),
     "RENDER_OPERATIONS": Setting(
-        None,
+        True,
         boolean,
-        "Whether the result of an operation passes through the renderer of its view. With True, the view renders the "
-        "result. With False, the client gets the result as it was recorded, in plain JSON. None acts like False, but "
-        "logs a warning if the renderer would have changed the result, for example by renaming its fields.",
-        kind=bool,
+        "Pass the result of an operation through the renderer of its view, which may add an envelope or rename fields. "
+        "With False, the client gets the result as it was recorded, in plain JSON.",
     ),
     "WARN_OF_SECRETS": _policy(
         "warn_of_secrets", True, 'Log a warning if a response with a field such as "token" is stored in clear text.'

@@ -14,7 +14,7 @@ from django.http import HttpResponse
 from django.http.response import HttpResponseBase
 
 from ..conf import current
-from ..notices import log_once, warn_once
+from ..notices import warn_once
 
 logger = logging.getLogger("django_idempotency")
 
@@ -31,8 +31,11 @@ def render_result(sealed: HttpResponse, render: Render | None, endpoint: str) ->
     except Exception:  # The operation has taken effect, and its client must hear that.
         logger.exception("The result of %s could not be rendered, and is sent as it was recorded.", endpoint)
         return sealed
+    if not rendered.content:  # The REST framework renders None as nothing, which a client could not parse as JSON.
+        return sealed
     sealed.content = rendered.content
-    sealed["Content-Type"] = rendered["Content-Type"]
+    if sealed.get("Content-Type") == "application/json":  # Any other type was chosen by the operation.
+        sealed["Content-Type"] = rendered["Content-Type"]
     return sealed
 
 
@@ -46,23 +49,3 @@ def warn_if_redirect_is_lost(response: HttpResponseBase, sealed: HttpResponse, e
             'return the same redirect or an empty HttpResponse(). See the guide "Forms that are clicked twice".',
             endpoint,
         )
-
-
-def warn_if_not_rendered(sealed: HttpResponse, render: Render | None, endpoint: str) -> None:
-    if render is None or current().RENDER_OPERATIONS is not None or not sealed.content:
-        return
-    recorded = json.loads(sealed.content)
-    try:
-        # On a copy, which the renderer may change.
-        rendered = json.loads(render(json.loads(sealed.content), sealed.status_code).content)
-    except Exception:  # noqa: BLE001 - It renders no JSON, or needs what only a serializer returns.
-        return
-    if rendered == recorded:
-        return
-    added = sorted(set(rendered) - set(recorded)) if isinstance(rendered, dict) and isinstance(recorded, dict) else []
-    log_once(
-        "%s sends the result of its operation as it was recorded, and its renderer would change it. Set "
-        "IDEMPOTENCY['RENDER_OPERATIONS'] to True to apply the renderer, or to False to keep this form.",
-        endpoint,
-        example=f"The renderer would send the field {added[0]!r}." if added else "",
-    )

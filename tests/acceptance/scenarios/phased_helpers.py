@@ -48,6 +48,15 @@ def payment(outside, **how):
     return operation(f"scenarios.pay.{next(_numbers)}", **how)(pay)
 
 
+def returning(result, **how):
+    """An operation with one effect, and this result."""
+
+    def pay(op, *, amount):
+        return op.finish(lambda: effect() and result, **how)
+
+    return operation(f"scenarios.returning.{next(_numbers)}", downstream_takes_keys=True)(pay)
+
+
 def three_lines(pay):
     """What a view has to do with an operation."""
 

@@ -40,7 +40,7 @@ POINTS = [*failpoints.OF_A_REQUEST[:6], *failpoints.OF_AN_OPERATION, *failpoints
 @pytest.fixture(scope="module", autouse=True)
 def tenants(django_db_blocker):
     """The database is new and empty, so pytest-django need not make one."""
-    with django_db_blocker.unblock(), override_settings(IDEMPOTENCY={"DATABASES": ALIASES, "RENDER_OPERATIONS": True}):
+    with django_db_blocker.unblock(), override_settings(IDEMPOTENCY={"DATABASES": ALIASES}):
         call_command("migrate_schemas", shared=True, run_syncdb=True, verbosity=0)
         for name in SCHEMAS:
             add_tenant(name)
@@ -187,15 +187,6 @@ def test_the_answer_of_an_operation_has_the_form_of_its_renderer(renderer, begin
     status, content_type, body = Customer(renderer=renderer).pay()
     take_outcome()
     assert (status, content_type, body[: len(beginning)]) == (201, "application/json", beginning)
-
-
-def test_by_default_the_log_says_once_that_the_renderer_would_change_the_answer(settings, caplog):
-    settings.IDEMPOTENCY = {"DATABASES": ALIASES}
-    for renderer, warnings in [("plain", 0), ("camel", 1), ("camel", 1)]:
-        assert b'"order_name"' in Customer(renderer=renderer).pay()[2]
-        take_outcome()
-        assert caplog.text.count("RENDER_OPERATIONS") == warnings
-    assert "'orderName'" in caplog.text
 
 
 def test_a_sweeper_reverses_a_call_in_the_schema_of_its_tenant():
