@@ -22,7 +22,16 @@ from .core.deprecation import warn
 from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
 from .core.outcome_rules import OutcomeRules
-from .core.policy import FIELD_VALIDATORS, IdempotencyPolicy, PolicyError, ResolvedPolicy, boolean, duration, text
+from .core.policy import (
+    FIELD_VALIDATORS,
+    UNSAFE_METHODS,
+    IdempotencyPolicy,
+    PolicyError,
+    ResolvedPolicy,
+    boolean,
+    duration,
+    text,
+)
 from .core.setting_texts import to_boolean, to_duration, to_integer, to_list, to_mode
 from .core.states import IdempotencyMode
 from .core.wording import spell_duration
@@ -162,7 +171,12 @@ SETTINGS: dict[str, Setting] = {
         kind=tuple,
     ),
     # Requests and responses.
-    "HEADER": Setting("Idempotency-Key", _header_name, "The name of the request header that carries the key."),
+    "HEADER": Setting(
+        "Idempotency-Key",
+        _header_name,
+        "The name of the request header that carries the key. If a request lacks it, other spellings such as "
+        "X-Idempotency-Key are read.",
+    ),
     "REQUIRE_UUID": _policy("require_uuid", False, "Refuse a request whose key is not a UUID. Webhooks are exempt."),
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
@@ -372,8 +386,10 @@ class Settings:
         self.__dict__.update(values)
         fields = IdempotencyPolicy.__dataclass_fields__
         self._policy_defaults = {field: values[field.upper()] for field in fields if field.upper() in values}
-        if "LEASE" not in getattr(django_settings, "IDEMPOTENCY", {}):
+        configured = getattr(django_settings, "IDEMPOTENCY", {})
+        if "LEASE" not in configured:
             self._policy_defaults["silence"] = values["RENEWAL_CAP"]
+        self._has_default_methods = "METHODS" not in configured
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"There is no IDEMPOTENCY setting {name!r}.")
@@ -391,6 +407,17 @@ class Settings:
                 raise ImproperlyConfigured(str(error)) from error
             policy.derived[self] = resolved
         return resolved
+
+    def find_honoured_methods(self, policy: IdempotencyPolicy) -> frozenset[str]:
+        """Return the methods whose keys count under ``policy``. They include those that need a key."""
+        if policy.methods is not None:
+            return frozenset(policy.methods)
+        # In PHASED mode, a handler without an operation cannot be recorded. And a function that finds the key of a POST
+        # may find the same one, such as the id of an order, in two different PUTs.
+        is_phased = (policy.mode or self.MODE) is IdempotencyMode.PHASED
+        if self._has_default_methods and not is_phased and policy.key is None:
+            return UNSAFE_METHODS
+        return frozenset(self.METHODS)
 
 
 class SettingsWithTombstones(Settings):

@@ -128,7 +128,7 @@ def check_protection(protection: Protection) -> Iterator[CheckMessage]:
     if alias:
         yield from check_listed(alias, "Its keys", protection.view)
         yield from _check_models(protection, alias)
-    if protection.meant_for and policy.methods.isdisjoint(protection.meant_for):
+    if protection.meant_for and protection.meant_for.isdisjoint(method for _, method in protection.endpoints):
         methods = sorted(protection.meant_for)
         result = "each retry runs again" if policy.verify is None else "each request gets 405"
         yield build_message(

@@ -144,6 +144,8 @@ def _find_policy_methods(view: ViewInUse, policy: Any) -> frozenset[str]:
         return frozenset(policy.methods)
     if has_policy_hook(view):  # It may add any method.
         return UNSAFE_METHODS
+    if isinstance(policy, IdempotencyPolicy) and not overrides(view.cls, "get_idempotency_key"):
+        return current().find_honoured_methods(policy)
     return frozenset(current().METHODS)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ..conf import current
 from ..core.fingerprint import EventRules
@@ -47,7 +47,7 @@ class Endpoint:
 
 
 def find_endpoints(views: Iterable[ViewInUse] | None = None) -> list[Endpoint]:
-    """Return the endpoints of ROOT_URLCONF whose method needs a key, by the setting METHODS or by their policy.
+    """Return the endpoints of ROOT_URLCONF that take a key, or that should by the setting METHODS or by ``protect()``.
 
     Pages of the admin are among them only if they are protected.
 
@@ -117,7 +117,10 @@ def _policies_of(view: ViewInUse) -> dict[str, ResolvedPolicy]:
     for protection in protections_of([view]):
         policy = resolve_policy(protection)
         if isinstance(policy, ResolvedPolicy):  # Otherwise each request fails, and E021 says why.
-            policies |= {method: policy for _, method in protection.endpoints if method in policy.methods}
+            honoured = current().find_honoured_methods(protection.policy)
+            for _, method in protection.endpoints:
+                if method in honoured:
+                    policies[method] = policy if method in policy.methods else replace(policy, required=False)
     return policies
 
 

@@ -35,7 +35,7 @@ def _build_protection(
     view: ViewInUse, name: str, policy: IdempotencyPolicy, methods: AbstractSet[str], meant_for: AbstractSet[str]
 ) -> Protection:
     endpoint = policy.endpoint or _name_endpoint(view)
-    protected_methods = methods & set(policy.methods or current().METHODS)
+    protected_methods = methods & current().find_honoured_methods(policy)
     return Protection(
         view=name,
         policy=policy,

@@ -44,7 +44,8 @@ class Hooks(_Base):
 
         To read the key from another place, set ``key`` in the policy instead of overriding this method. The OpenAPI
         schema and the refusal of a request without a key name only the place in the policy. An override that reads the
-        body must leave it readable for the view, and catch its own errors under ``OBSERVE_ONLY``.
+        body must leave it readable for the view, and catch its own errors under ``OBSERVE_ONLY``. As with ``key``,
+        only the ``methods`` of the policy are protected then.
 
         :raises MalformedKey: the request has an invalid key.
         """
@@ -120,6 +121,11 @@ def _find_format(view: Hooks, request: Request) -> tuple[str | None, str | None]
     if not suffix and asked == chosen:
         return None, parameter
     return None, None
+
+
+def has_key_hook(view: Hooks) -> bool:
+    """Return whether a method of the project reads the key, whatever the key of the policy is."""
+    return getattr(view.get_idempotency_key, "__func__", None) is not Hooks.get_idempotency_key
 
 
 def overrides(cls: type, name: str) -> bool:

@@ -15,7 +15,7 @@ from ..core.policy import SAFE_METHODS, UNSAFE_METHODS, IdempotencyPolicy
 from ..http.layers import dotted_path
 from ..http.plan import Plan, plan_for
 from ..http.validation import find_inherited
-from .hooks import Hooks
+from .hooks import Hooks, has_key_hook
 
 
 @dataclass(frozen=True, eq=False)
@@ -88,6 +88,14 @@ def find_plan(
     view: Hooks, method: str, handler: Callable[..., Any] | None, request: Request, sent_as: str | None = None
 ) -> Plan | None:
     """Return the plan for this request, or None if it is not protected. Store the applied marks on the request."""
+    plan = find_plan_with_key(view, method, handler, request, sent_as)
+    return plan if plan and plan.applies_to(request) else None
+
+
+def find_plan_with_key(
+    view: Hooks, method: str, handler: Callable[..., Any] | None, request: Request, sent_as: str | None = None
+) -> Plan | None:
+    """Return the plan that the request would have if it came with a key."""
     actions = actions_of(view)
     sent_as = sent_as or method
     cls: type = type(view)
@@ -106,7 +114,10 @@ def find_plan(
             policy = marks[0].override(policy or declared)
     if marks or policy is not declared:
         policy = _keep_verification(policy, declared, marks)
-    return None if policy is None else plan_for(policy, _name_of(cls), method, actions.get(sent_as), sent_as)
+    plan = None if policy is None else plan_for(policy, _name_of(cls), method, actions.get(sent_as), sent_as)
+    if plan and plan.is_optional and has_key_hook(view):
+        return None  # The hook takes the place of a key in the policy.
+    return plan
 
 
 def _keep_verification(

@@ -20,7 +20,7 @@ from ..http.plan import Plan
 from ..http.requests import read_key
 from ..internals.rest_framework import django_request
 from .api_keys import API_KEYS, list_former_contents, name_api_keys
-from .hooks import Hooks, overrides, read_view_content
+from .hooks import Hooks, has_key_hook, overrides, read_view_content
 from .parsing import SMALLEST_SHARED, SharedBody
 from .policies import actions_of
 
@@ -36,13 +36,10 @@ class ViewReader(FrameworkAdapter):
     _shared_body: SharedBody | None = None
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
-        if not self.has_key_hook():
+        if not has_key_hook(self._view):
             return read_key(django_request(self.view_request), policy.key, self.view_request)
         key = self._view.get_idempotency_key(self.view_request, policy)
         return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
-
-    def has_key_hook(self) -> bool:
-        return getattr(self._view.get_idempotency_key, "__func__", None) is not Hooks.get_idempotency_key
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return self._view.get_idempotency_scope(self.view_request, policy)

@@ -14,7 +14,7 @@ from rest_framework.schemas.inspectors import ViewInspector
 from ..conf import current
 from ..core.policy import ResolvedPolicy
 from .hooks import Hooks
-from .policies import actions_of, find_plan
+from .policies import actions_of, find_plan_with_key
 
 if TYPE_CHECKING:
     from drf_spectacular.openapi import AutoSchema as _Base
@@ -126,7 +126,7 @@ class _ContractSchema(_Base):
             return None
         handler = getattr(view, actions_of(view).get(method.lower(), method.lower()))
         try:
-            plan = find_plan(view, method.lower(), handler, view.request)
+            plan = find_plan_with_key(view, method.lower(), handler, view.request)
         except Exception as error:  # noqa: BLE001 - code of the project, which expects a request
             warn(
                 f"The schema lacks the idempotency key of this view, because its policy cannot be found without a "

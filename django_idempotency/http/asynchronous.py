@@ -33,8 +33,9 @@ def needs_thread(request: HttpRequest, policy: IdempotencyPolicy) -> bool:
     if request.method in SAFE_METHODS:
         return False
     resolved = current().resolve(policy)
-    if (request.method or "").upper() not in resolved.methods:
-        return False
+    method = (request.method or "").upper()
+    if method not in resolved.methods:
+        return method in current().find_honoured_methods(policy) and has_key(request)
     if has_key(request, elsewhere=resolved.key is not None):
         return True
     needs_key = resolved.required and not current().OBSERVE_ONLY

@@ -8,11 +8,13 @@ from dataclasses import dataclass, replace
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase
 
+from ..claims.claim import find_current_claim
 from ..conf import current
 from ..core.fingerprint import EventRules
 from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..core.scope import endpoint_name
 from ..core.states import RecordedResponse
+from .requests import find_key_header
 from .responses import capture, replay
 from .special_cases.forms import choose_double_click_wait
 
@@ -24,6 +26,7 @@ class Plan:
     :param capture: converts a response to its recorded form. ``replay`` converts it back.
     :param refuses_method: the policy verifies signatures and does not cover the method, so the view must not run.
     :param double_click_wait: the seconds that a duplicate waits for a running request in LEASED or PHASED mode.
+    :param is_optional: the method is not among those of the policy, and is protected only if its client sends a key.
     """
 
     policy: ResolvedPolicy
@@ -35,6 +38,14 @@ class Plan:
     replay: Callable[[RecordedResponse, ResolvedPolicy, HttpRequest], HttpResponse]
     refuses_method: bool = False
     double_click_wait: float = 0.0
+    is_optional: bool = False
+
+    def applies_to(self, request: HttpRequest) -> bool:
+        """Return ``False`` if the request must run as if its view had no protection, and is not even counted."""
+        if not self.is_optional:
+            return True
+        # A put() that has claimed the key may call a protected post(), as that of Django's FormView does.
+        return find_key_header(request.META) is not None and find_current_claim() is None
 
 
 def plan_for(
@@ -52,9 +63,11 @@ def plan_for(
     plan: Plan | None = policy.derived.get(case)
     if plan is not None:
         return plan
-    if method in (resolved := settings.resolve(policy)).methods:
+    resolved = settings.resolve(policy)
+    if method in settings.find_honoured_methods(policy):
+        is_optional = method not in resolved.methods
         plan = policy.derived[case] = Plan(
-            resolved,
+            replace(resolved, required=False) if is_optional else resolved,
             endpoint_name(view, action, sent_as or method, resolved.endpoint),
             only_observes=settings.OBSERVE_ONLY,
             reads_age=resolved.trust_uuid7 or settings.FIRST_SENT_HEADER is not None,
@@ -62,6 +75,7 @@ def plan_for(
             capture=capture,
             replay=replay,
             double_click_wait=choose_double_click_wait(policy, resolved),
+            is_optional=is_optional,
         )
     elif resolved.verify is not None:
         usual = plan_for(policy, view, min(resolved.methods), action)

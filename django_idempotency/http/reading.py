@@ -47,7 +47,6 @@ from .requests import age_on_arrival, place_of_key, read_content, read_key
 from .special_cases.deliveries import as_delivery
 from .special_cases.guests import find_former_principal
 from .special_cases.missed_fields import warn_if_field_is_missed
-from .special_cases.unread_headers import warn_if_header_is_unread
 from .special_cases.verification import require_signature
 
 logger = logging.getLogger("django_idempotency")
@@ -66,10 +65,6 @@ class Reader:
 
     def read_key(self, policy: ResolvedPolicy) -> str | None:
         return read_key(self.request, policy.key, self.view_request)
-
-    def has_key_hook(self) -> bool:
-        """Return whether a method of the project reads the key, whatever the key of the policy is."""
-        return False
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return (policy.scope or caller_of)(self.request)
@@ -109,8 +104,6 @@ def read(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome:
             report(outcome, plan.endpoint)
         raise
     bookmark.restore()
-    if found is RequestOutcome.MISSING_KEY and plan.policy.key is None and not reader.has_key_hook():
-        warn_if_header_is_unread(plan.endpoint, reader.request)
     if isinstance(found, KeyedRequest) or plan.policy.mode is not IdempotencyMode.PHASED:
         return found
     # A sweeper needs a key to finish an operation. No client can repeat this one, so caller and content are empty.

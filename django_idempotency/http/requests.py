@@ -33,7 +33,32 @@ FindKey: TypeAlias = Callable[[Any], object]
 
 _finder_of_header = cache(from_header)
 
+# X-Request-ID is missing on purpose: proxies set it anew for each attempt.
+_SPELLINGS = (
+    "Idempotency-Key",  # The setting HEADER may name another one.
+    "X-Idempotency-Key",
+    "IdempotencyKey",
+    "Idempotence-Key",
+    "X-Idempotence-Key",
+    "Idempotent-Key",
+    "X-Idempotent-Key",
+    "Idempotency-Token",
+    "X-Idempotency-Token",
+)
+_SPELLINGS_IN_META = {name_in_meta(header): header for header in _SPELLINGS}
+
 # --- the key and its age ---
+
+
+def find_key_header(meta: Mapping[str, Any]) -> str | None:
+    """Return the name of the header that has the key: the usual one, another spelling of it, or None."""
+    usual: str = current().HEADER
+    if name_in_meta(usual) in meta:
+        return usual
+    for name, header in _SPELLINGS_IN_META.items():
+        if meta.get(name):  # A proxy may pass on an empty header that the client has not sent.
+            return header
+    return None
 
 
 def read_key(request: HttpRequest, find: FindKey | None = None, view_request: Any = None) -> str | None:
@@ -44,10 +69,9 @@ def read_key(request: HttpRequest, find: FindKey | None = None, view_request: An
     :raises MalformedKey: the request has an invalid key.
     """
     view_request = request if view_request is None else view_request
+    if find is None:
+        return _read_key_header(request)
     try:
-        if find is None:
-            found = _finder_of_header(current().HEADER).find(request)
-            return None if found is None else refuse_placeholder(found)
         if current().OBSERVE_ONLY:
             with preserve_request(request, view_request):
                 found = find(view_request)
@@ -56,6 +80,18 @@ def read_key(request: HttpRequest, find: FindKey | None = None, view_request: An
         return None if found is None else check_sent_key(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
+
+
+def _read_key_header(request: HttpRequest) -> str | None:
+    header = find_key_header(request.META)
+    if header is None:
+        return None
+    finder = _finder_of_header(header)
+    try:
+        found = finder.find(request)
+        return None if found is None else refuse_placeholder(found)
+    except MalformedKey as error:
+        raise MalformedKey(f"in {finder.place}, {error.reason}") from None
 
 
 def place_of_key(find: FindKey | None) -> str:
@@ -71,7 +107,7 @@ def has_key(request: HttpRequest, *, elsewhere: bool = False) -> bool:
     """
     if current().OBSERVE_ONLY:
         return False
-    return name_in_meta(current().HEADER) in request.META or (elsewhere and request.method not in SAFE_METHODS)
+    return find_key_header(request.META) is not None or (elsewhere and request.method not in SAFE_METHODS)
 
 
 def age_on_arrival(request: HttpRequest, key: str, policy: ResolvedPolicy) -> float | None:

@@ -1,9 +1,9 @@
 """List the endpoints that change something, those without protection first.
 
-PUT and DELETE are listed if the setting METHODS or a policy names them, and pages of the admin if they are protected. A
-function of the project is listed unless a decorator such as require_safe says that it changes nothing. Only
-ROOT_URLCONF is read, and not the URLconfs of other hosts. For each warning or error about views, it lists
-all those that manage.py check only counts.
+PUT, DELETE and pages of the admin are listed if they are protected. PUT and DELETE are also listed if protect() has
+left them out, or if the setting METHODS names them. A function of the project is listed unless a decorator such as
+require_safe says that it changes nothing. Only ROOT_URLCONF is read, and not the URLconfs of other hosts. For each
+warning or error about views, it lists all those that manage.py check only counts.
 """
 
 from __future__ import annotations

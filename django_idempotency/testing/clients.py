@@ -11,6 +11,7 @@ from rest_framework import test as rest_framework_test
 
 from ..conf import current
 from ..core.policy import UNSAFE_METHODS
+from ..http.requests import find_key_header
 from ..internals.django.testing import as_blocks_of_test_case, find_blocks_of_test
 from ..keys import name_in_meta
 
@@ -41,14 +42,15 @@ class APIClient(Client, rest_framework_test.APIClient):
 
 def add_key_to_environ(environ: dict[str, Any]) -> dict[str, Any]:
     """Return the WSGI request with a new key, unless the test has set its own."""
+    if find_key_header(environ):
+        return environ
     return {name_in_meta(current().HEADER): str(uuid4()), **environ}
 
 
 def add_key_to_scope(scope: dict[str, Any]) -> dict[str, Any]:
     """Return the ASGI request with a new key, unless the test has set its own."""
-    name = current().HEADER.lower().encode()
     headers = scope.get("headers", [])
-    given = {each.replace(b"_", b"-") for each, _ in headers}  # The first releases of Django 5.2 write underscores.
-    if name in given:
+    if find_key_header({name_in_meta(name.decode("latin-1")): value for name, value in headers}):
         return scope
+    name = current().HEADER.lower().encode()
     return {**scope, "headers": [*headers, (name, str(uuid4()).encode())]}

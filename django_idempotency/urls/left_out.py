@@ -11,15 +11,14 @@ from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest
 from django.urls import ResolverMatch, URLResolver
 
-from ..conf import current
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_name
 from ..discovery.endpoints import Endpoint, find_endpoints
 from ..discovery.views import Omission, inspect_view, omission_of
 from ..http.layers import dotted_path, own_attribute
+from ..http.requests import find_key_header
 from ..internals.django.urls import Pattern
 from ..internals.proxies import ViewProxy
-from ..keys import name_in_meta
 from ..notices import warn_once
 from ..transactions.on_commit import report_after_commits
 
@@ -64,7 +63,7 @@ class KeyWatcher:
         return match
 
     def _call_view(self, view: Callable[..., Any], request: HttpRequest, /, *args: Any, **kwargs: Any) -> Any:
-        if request.method in self._omission.methods and name_in_meta(current().HEADER) in request.META:
+        if request.method in self._omission.methods and find_key_header(request.META):
             if iscoroutinefunction(view):
                 return self._report_and_await(view, request, *args, **kwargs)
             self._report(view, request)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import wraps
 from types import FunctionType, MethodType
 from typing import Any
@@ -15,7 +14,7 @@ from rest_framework.views import APIView
 from rest_framework.viewsets import ViewSetMixin
 
 from ..conf import current
-from ..core.policy import IdempotencyPolicy
+from ..core.policy import UNSAFE_METHODS, IdempotencyPolicy
 from ..discovery.decorators import has_unknown_decorator
 from ..discovery.endpoints import READ_ONLY
 from ..discovery.protections import protections_of
@@ -43,7 +42,7 @@ class ViewProtector:
     """Protects views by one policy. A class gets one subclass, however many URLs it has."""
 
     def __init__(self, policy: IdempotencyPolicy) -> None:
-        self.methods = frozenset(policy.methods or current().METHODS)
+        self.methods = current().find_honoured_methods(policy)
         self._policy = policy
         self._subclasses: dict[type, type] = {}
         self._views: dict[int, Any] = {}
@@ -129,13 +128,20 @@ class ViewProtector:
         def handler(view: Any, /, *args: Any, **kwargs: Any) -> Any:
             return getattr(super(type(view), view), name)(*args, **kwargs)
 
+        handler.__name__ = name  # After "put = post", the validation would look at the wrong handler.
         # method_decorator would raise this TypeError only at the first request.
-        validate_view(MethodType(handler, object.__new__(cls)), [name])
+        validate_view(MethodType(handler, object.__new__(cls)), self._policy.methods or UNSAFE_METHODS)
+        is_async = iscoroutinefunction(getattr(cls, name))
+        decorate = method_decorator(idempotent_view(self._policy))
+        protected = decorate(markcoroutinefunction(handler) if is_async else handler)
+
         # Only for its own method, because one handler may call another, as put() of a FormView calls post().
-        decorate = method_decorator(idempotent_view(replace(self._policy, methods=[name])))
-        if iscoroutinefunction(getattr(cls, name)):
-            return decorate(markcoroutinefunction(handler))
-        return decorate(handler)
+        @wraps(protected)
+        def protected_for_method(view: Any, /, request: Any, *args: Any, **kwargs: Any) -> Any:
+            chosen = protected if request.method.lower() == name else handler
+            return chosen(view, request, *args, **kwargs)
+
+        return markcoroutinefunction(protected_for_method) if is_async else protected_for_method
 
 
 def _has_own_protection(view: ViewInUse) -> bool:

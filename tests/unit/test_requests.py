@@ -50,8 +50,8 @@ def test_a_malformed_key_is_never_taken_for_a_missing_one(subtests):
 def test_the_name_of_the_header_is_a_setting(settings):
     settings.IDEMPOTENCY = {"HEADER": "X-Request-Key"}
     assert read_key(post(headers={"X-Request-Key": '"abc"'})) == "abc"
-    assert read_key(post(headers={"Idempotency-Key": "abc"})) is None
-    assert not has_key(post(headers={"Idempotency-Key": "abc"}))
+    assert read_key(post(headers={"X-Request-Key": "abc", "Idempotency-Key": "other"})) == "abc"
+    assert has_key(post(headers={"X-Request-Key": "abc"}))
     with pytest.raises(MalformedKey, match="X-Request-Key"):
         read_key(post(headers={"X-Request-Key": "a,b"}))
 

@@ -10,6 +10,7 @@ from django.urls import Resolver404, ResolverMatch
 
 from ...conf import current
 from ...core.errors import InvalidSignature
+from ...core.policy import IdempotencyPolicy
 from ...core.request_outcomes import RequestOutcome
 from ...core.scope import endpoint_name
 from ...discovery.views import inspect_view, omission_of
@@ -178,6 +179,6 @@ def _explain_unprotected(attempt: Attempt) -> str:
     for outcome, reason in _WHY_UNPROTECTED.items():
         if outcome in attempt.outcomes:
             return reason
-    if attempt.method not in current().METHODS:
+    if attempt.method not in current().find_honoured_methods(IdempotencyPolicy()):
         return f"{attempt.method} is not in METHODS"
     return "it is not protected"

@@ -2,13 +2,10 @@
 
 import gc
 import io
-import logging
 from unittest.mock import patch
 
 from django.db import connection
 from django.http import Http404
-
-from django_idempotency.keys import from_header
 
 from .phased_helpers import lapse, put_up, three_lines
 from .site import BODY, KEY, Handling, assert_replays, problem, rows
@@ -66,27 +63,21 @@ def find_keepers_of_an_exception(site, way):
     return [each for each in keepers if type(each).__module__.startswith("django_idempotency.")]
 
 
-OTHER = {"X-Idempotency-Key": "private-value"}
+OTHER = {"X-Idempotency-Key": "other-key"}
 
 
-def warnings_in(caplog):
-    return [each.getMessage() for each in caplog.records if each.levelno >= logging.WARNING]
+def assert_reads_the_other_header(site, way, *, required):
+    site.add(way(Handling(answers()), {"required": required}))
+    first = site.send(None, headers=OTHER)
+    assert_replays(site.send(None, headers=OTHER), first)
+    assert_replays(site.send("other-key"), first)
+    assert (first.status_code, rows()) == (201, 1)
 
 
-def assert_names_the_header_and_its_advice_works(site, way, caplog):
-    site.add(way(Handling(answers()), {"required": False}))
-    assert [site.send(None, headers=OTHER).status_code for _ in range(2)] == [201, 201]
-    assert rows() == 2
-    (warning,) = warnings_in(caplog)
-    assert "ignores the X-Idempotency-Key header" in warning
-    assert "things" in warning.lower()
-    assert "private-value" not in caplog.text
-
-    site.begin_again()
-    advised = eval(warning.partition("key=")[2], {"from_header": from_header})
-    site.add(way(Handling(answers()), {"required": False, "key": advised}))
-    for key, headers in [(None, OTHER), ("usual", {})]:
-        first = site.send(key, headers=headers)
-        assert_replays(site.send(key, headers=headers), first)
-    assert site.send(None).status_code == 201
-    assert rows() == 3
+def assert_replays_large_json(site, way):
+    body = {f"line {number}": {"amount": number, "note": "n" * 100} for number in range(2500)}
+    site.add(way(Handling(answers()), {}))
+    first = site.send(body=body)
+    assert_replays(site.send(body=dict(reversed(body.items()))), first)
+    assert problem(site.send(body=body | {"line 7": None})) == "key-reused"
+    assert (first.status_code, rows()) == (201, 1)

@@ -100,7 +100,7 @@ def test_a_view_that_only_calls_a_function_under_once(settings):
 
     serve(settings, path("open/", webhook), path("safe/", idempotent_view(endpoint="hook")(webhook)))
     assert listed(protected=False) == ["PATCH /open/", "POST /open/"]
-    assert listed(protected=True) == ["PATCH /safe/", "POST /safe/"]
+    assert listed(protected=True) == ["DELETE /safe/", "PATCH /safe/", "POST /safe/", "PUT /safe/"]
 
 
 def test_viewsets(settings):
@@ -113,10 +113,14 @@ def test_viewsets(settings):
     ]
     assert listed(protected=True) == [
         "POST /api/chooses/",
+        "DELETE /api/chooses/<pk>/",
         "PATCH /api/chooses/<pk>/",
+        "PUT /api/chooses/<pk>/",
         "DELETE /api/partly/<pk>/",
         "POST /api/protected/",
+        "DELETE /api/protected/<pk>/",
         "PATCH /api/protected/<pk>/",
+        "PUT /api/protected/<pk>/",
     ]
 
 
@@ -205,11 +209,9 @@ def test_the_command_begins_with_what_is_not_protected(settings):
         f"{__name__}.Bare",
         f"{__name__}.Bare",
         "Protected:",
-        "leased, key optional, kept for 3 days",
-        "leased, key optional, kept for 3 days",
-        "as get_idempotency_policy decides",
-        "as get_idempotency_policy decides",
-        "2 of 6 endpoints not protected.",
+        *["leased, key optional, kept for 3 days"] * 4,
+        *["as get_idempotency_policy decides"] * 4,
+        "2 of 10 endpoints not protected.",
     ]
 
 

@@ -382,12 +382,13 @@ def test_a_hook_for_the_policy_needs_the_mixin(of_views):
 
 
 class TestMethods:
-    """By default, a policy protects neither PUT nor DELETE."""
+    """A policy that lists its methods protects no others."""
 
     def cancelling(self, *bases, decorate=lambda handler: handler):
         return type("Cancel", bases, {"__module__": __name__, "delete": decorate(lambda self, request: Response())})
 
-    def test_a_protection_that_covers_no_method_of_its_view(self, of_views):
+    def test_a_protection_that_covers_no_method_of_its_view(self, of_views, settings):
+        settings.IDEMPOTENCY = {"METHODS": ["POST", "PATCH"]}
         protect = idempotent_view(scope=by_header, endpoint="cancel")
         for view in (
             require_http_methods(["DELETE"])(protect(plain_view)),
@@ -405,7 +406,12 @@ class TestMethods:
             assert ids([message]) == {"W055"}
             assert "methods=['DELETE']" in message.hint
 
-    def test_one_that_names_the_method_or_serves_other_handlers_too(self, of_views):
+    def test_the_default_methods_cover_a_delete(self, of_views):
+        assert of_views(idempotent_view(scope=by_header)(self.cancelling(View)).as_view()) == []
+        assert of_views(self.cancelling(IdempotencyMixin, APIView).as_view()) == []
+
+    def test_one_that_names_the_method_or_serves_other_handlers_too(self, of_views, settings):
+        settings.IDEMPOTENCY = {"METHODS": ["POST", "PATCH"]}
         base = idempotent_view(scope=by_header)(type("Base", (View,), {"__module__": __name__}))
         for view in (
             idempotent_view(scope=by_header, methods=["DELETE"])(self.cancelling(View)).as_view(),

@@ -62,6 +62,14 @@ def test_only_the_present_tag_passes_and_a_refusal_leaves_the_key_free(api, acco
     assert send(if_match='"7", "1"').status_code == status
 
 
+@pytest.mark.parametrize(("method", "status"), [("put", 200), ("delete", 204)])
+def test_by_default_the_retry_of_a_change_with_a_key_is_replayed_despite_its_old_tag(settings, account, method, status):
+    send = partial(serve(settings, account.owner, routes(IdempotencyMixin, PreconditionMixin)), method, account.pk)
+    assert send(if_match='"2"').status_code == 412
+    first, again = send(if_match='"1"'), send(if_match='"1"')
+    assert (first.status_code, again.status_code, again["Idempotent-Replayed"]) == (status, status, "true")
+
+
 @pytest.mark.parametrize("headers", [{}, {"if_match": "*"}])
 def test_a_change_raises_the_version_once_whatever_its_body_says(api, account, headers):
     assert api()("patch", account.pk, {"name": "new", "version": 1}, **headers)["ETag"] == '"2"'
