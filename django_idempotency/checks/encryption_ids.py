@@ -12,7 +12,7 @@ from django.db.models.functions import Cast, Substr
 from django.db.models.lookups import StartsWith
 
 from ..core.encryption_keys import ID_SIZE
-from ..core.fingerprint import KEYED_SCHEME
+from ..core.fingerprint import KEYED_SCHEMES
 from ..models import IdempotencyKey, StagedTask
 from ..outbox.staged_tasks import is_readable
 from ..storage.encryption import KEY_ID_END, read_key_id
@@ -23,7 +23,8 @@ _ENCRYPTED = '[{"encrypted": "'
 
 def needed_by_records(records: QuerySet[IdempotencyKey]) -> Iterator[bytes]:
     """A record that was claimed before a rotation and continued after it needs two keys."""
-    fingerprint_key_id = Case(When(fingerprint_scheme=KEYED_SCHEME, then=_first_bytes("fingerprint", ID_SIZE)))
+    keyed = list(KEYED_SCHEMES.values())
+    fingerprint_key_id = Case(When(fingerprint_scheme__in=keyed, then=_first_bytes("fingerprint", ID_SIZE)))
     rows = records.values_list(fingerprint_key_id, _encrypted_start("response_headers"), _encrypted_start("parameters"))
     for fingerprint, *columns in rows.order_by().distinct():
         if fingerprint:

@@ -23,8 +23,14 @@ SCHEME = 1
 """The version of this algorithm, which is stored with each record. If a release changes the algorithm, it increases the
 number, and compares older records by their version."""
 
-KEYED_SCHEME = 101
-"""A fingerprint of scheme 1 after ``EncryptionKey.key_fingerprint``."""
+SCHEME_OF_LARGE_BODIES = 2
+"""The algorithm of scheme 1, applied to the values of a large body. Up to release 0.9.0, a worker compares the bytes of
+such a body, and would answer its retry with 422. It answers with 503 instead, because it does not know this number."""
+
+KEYED_SCHEMES = {SCHEME: 101, SCHEME_OF_LARGE_BODIES: 102}
+"""The number that a fingerprint of each scheme has after ``EncryptionKey.key_fingerprint``."""
+
+KEYED_SCHEME = KEYED_SCHEMES[SCHEME]
 
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
 """Migration 0002 marks with these what it has converted. ``compat/records`` has the rules of such records."""
@@ -266,7 +272,7 @@ class Content:
             raise TypeError(f"The body must be one of the kinds in this module, not {type(body).__name__}.")
 
     def as_unparsed(self) -> Iterator[Content]:
-        """Yield this content with the bytes of its body, if that is large. Format 2 recorded those under any rules."""
+        """Yield this content with the bytes of its body, if that is large. Earlier releases have recorded those."""
         if isinstance(self.body, JsonBody | FormBody) and self.body.unparsed:
             yield replace(self, body=self.body.unparsed)
 
@@ -282,6 +288,13 @@ def is_part_of_address(name: str) -> bool:
     Ours are such as "the path", "the site" and "the API keys". The name of an argument has no space.
     """
     return name.startswith("the ")
+
+
+def choose_scheme(content: Content, rules: FingerprintRules) -> int:
+    """Return the number to store with the fingerprint of ``content``."""
+    is_large = isinstance(content.body, JsonBody | FormBody) and content.body.unparsed is not None
+    # If a rule names a field, scheme 1 has the values of a large body too.
+    return SCHEME_OF_LARGE_BODIES if is_large and not rules.names_fields else SCHEME
 
 
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:

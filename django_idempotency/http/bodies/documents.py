@@ -24,12 +24,11 @@ from ...core.fingerprint import (
 )
 from ...core.nesting import MAX_DEPTH, is_too_deep
 
-_LARGEST_FORM = 1024 * 1024
-"""The size of the largest form that is parsed here if no rule names a field. Of a larger one, the bytes are compared:
-the view parses it too, and twice would take too long."""
+_LARGE_FORM, _LARGE_JSON = 1024 * 1024, 256 * 1024
+"""Above these sizes, a record of scheme 1 may have the bytes of a body in its fingerprint, instead of the values."""
 
-_LARGEST_JSON = 256 * 1024
-"""The same for JSON, whose numbers are compared exactly. That takes up to twenty times as long as the view's parser."""
+_LARGEST_WITHOUT_LIMIT = 16 * 1024 * 1024
+"""Applies if the project has turned Django's limit off. Its view may stream a file that does not fit into memory."""
 
 _CHUNK = 64 * 1024
 
@@ -41,11 +40,8 @@ def read_document(content_type: str, file: Any, size: int, media_type: MediaType
         return None
     if not is_form and size > MAX_DEPTH:  # Each level takes a byte.
         _refuse_deep_json(file)
-    largest = _LARGEST_FORM if is_form else _LARGEST_JSON
-    is_large = size > largest
-    if is_large and not needs_fields:
-        return None
-    if is_large and _exceeds_upload_limit(size):
+    is_large = size > (_LARGE_FORM if is_form else _LARGE_JSON)
+    if is_large and _exceeds_upload_limit(size, needs_fields=needs_fields):
         return None
     body = _parse_form(file.read(), media_type) if is_form else JsonBody(file.read(), media_type)
     if body is None or not is_large:
@@ -54,9 +50,11 @@ def read_document(content_type: str, file: Any, size: int, media_type: MediaType
     return replace(body, unparsed=unparsed)
 
 
-def _exceeds_upload_limit(size: int) -> bool:
+def _exceeds_upload_limit(size: int, *, needs_fields: bool) -> bool:
     limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
-    return limit is not None and size > limit
+    if limit is None:
+        return size > _LARGEST_WITHOUT_LIMIT and not needs_fields
+    return size > limit
 
 
 def _refuse_deep_json(file: Any) -> None:

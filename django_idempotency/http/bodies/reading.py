@@ -24,7 +24,7 @@ from .media_types import CONTENT_HEADERS, read_media_type
 def read_body(request: HttpRequest, *, needs_fields: bool = False) -> Body:
     """Return the body for the fingerprint, without consuming it.
 
-    :param needs_fields: parse a large body too, up to Django's limit.
+    :param needs_fields: parse a body of any size, if the project has turned Django's limit off.
     :raises MalformedBody: a part is missing, so different requests could look the same. Or it is nested too deep.
     :raises ImproperlyConfigured: a middleware or a decorator has consumed the stream.
     """

@@ -6,7 +6,6 @@ import codecs
 import csv
 import gzip
 import io
-import json
 from contextlib import closing
 from copy import copy
 from unittest.mock import patch
@@ -27,7 +26,6 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency import FingerprintRules
 from django_idempotency.core.canonical import canonicalize
-from django_idempotency.core.fingerprint import Content, fingerprint
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.http.bodies import read_body
 from django_idempotency.keys import from_body, from_form, from_header
@@ -442,17 +440,6 @@ class TestWhatCounts:
         site.add(way(Handling(answers()), {}))
         assert site.send().status_code == 201
         assert problem(site.send(headers={"X-HTTP-Method-Override": "DELETE"})) == "key-reused"
-
-
-def test_a_large_document_is_not_parsed_for_its_fingerprint():
-    raw = json.dumps([number / 100 for number in range(100_000)]).encode()
-    request = RequestFactory().post("/", raw, content_type="application/json")
-    with (
-        patch("django_idempotency.core.fingerprint.canonicalize", wraps=canonicalize) as parse,
-        patch.object(json.JSONDecoder, "decode", wraps=json.JSONDecoder().decode) as decode,
-    ):
-        fingerprint(Content("POST", "", read_body(request)), FingerprintRules())
-    assert (parse.call_count, decode.call_count) == (0, 0)
 
 
 def test_a_document_is_parsed_once_for_each_request(site):

@@ -12,10 +12,11 @@ from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
 
 from django_idempotency import FingerprintRules
 
-from .phased_helpers import put_up, three_lines
+from .phased_helpers import lapse, put_up, three_lines
+from .shared_checks import assert_replays_large_json
 from .site import BODY, Handling, assert_replays, problem, rows
 from .table import answers
-from .ways import every_framework, function
+from .ways import WAYS, every_framework, function
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("own_registry", "committed")]
 
@@ -36,8 +37,6 @@ def upload(content, **fields):
 
 
 ENCODINGS = {
-    "large JSON": (JSON, lambda fields: as_json(fields | {"note": LARGE["note"]})),
-    "a large form": (FORM, lambda fields: urlencode(fields | {"note": "n" * 1_100_000}).encode()),
     "compressed JSON": (JSON, lambda fields: gzip.compress(as_json(fields), mtime=0)),
     "JSON in another charset": (f"{JSON}; charset=iso-8859-1", as_json),
     "JSON with a byte order mark": (JSON, lambda fields: json.dumps(fields).encode("utf-8-sig")),
@@ -67,14 +66,61 @@ def test_a_body_that_is_compared_by_its_bytes_is_told_to_send_the_same_ones(site
             assert rows() == 1
 
 
-def test_a_large_retry_of_an_unfinished_request_is_told_to_send_the_same_bytes(site, pay, outside):
+def test_a_retry_of_an_unfinished_request_is_told_to_send_the_same_bytes(site, pay, outside):
     outside.answers = [TimeoutError()]
     put_up(site, function, three_lines(pay))
-    assert site.send(body=LARGE).status_code == 503
-    refused = site.send(body=reordered(LARGE))
+    assert site.send(body=json.dumps(BODY).encode("utf-8-sig")).status_code == 503
+    refused = site.send(body=json.dumps(reordered(BODY)).encode("utf-8-sig"))
     assert_asks_for_the_same_bytes(refused)
     assert refused.json()["unfinished"]
     assert "another key" not in refused.json()["detail"]
+
+
+@pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)
+def test_large_json_in_another_order_is_replayed(site, way):
+    assert_replays_large_json(site, way)
+
+
+def test_a_large_form_in_another_order_is_replayed(site):
+    form = BODY | {"note": "n" * 1_100_000}
+    site.add(function(Handling(answers()), {}))
+    first = site.send(body=urlencode(form).encode(), content_type=FORM)
+    assert_replays(site.send(body=urlencode(reordered(form)).encode(), content_type=FORM), first)
+
+
+def test_white_space_may_make_a_small_body_large_and_a_large_one_small(site, case):
+    small, large = as_json(BODY), as_json(BODY) + b" " * 300_000
+    for name, one, other in [("grows", small, large), ("shrinks", large, small)]:
+        with case(name):
+            site.add(function(Handling(answers()), {}))
+            first = site.send(body=one)
+            assert_replays(site.send(body=other), first)
+
+
+def test_large_json_in_another_order_finishes_its_operation(site, pay, outside):
+    outside.answers = [TimeoutError()]
+    put_up(site, function, three_lines(pay))
+    assert site.send(body=LARGE).status_code == 503
+    lapse()
+    assert site.send(body=reordered(LARGE)).status_code == 201
+    assert (rows(), len(set(outside.keys))) == (2, 1)
+
+
+def test_the_values_of_json_are_compared_up_to_the_limit_of_django(site, case, settings):
+    for limit, size, status in [
+        (400_000, 399_900, 201),
+        (400_000, 400_000, 422),
+        (None, 3_000_000, 201),
+        (None, 17 * 1024 * 1024, 422),
+    ]:
+        with case(f"{size} of {limit}"):
+            settings.DATA_UPLOAD_MAX_MEMORY_SIZE = limit
+            body = BODY | {"note": "n" * size}
+            site.add(function(Handling(answers()), {}))
+            first = site.send(body=body)
+            assert site.send(body=reordered(body)).status_code == status
+            assert_replays(site.send(body=body), first)
+            assert rows() == 1
 
 
 def test_the_refusal_of_a_body_that_is_compared_by_its_values_speaks_of_no_bytes(site, case):

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import pytest
 from django.http import HttpResponse
-from django.test import RequestFactory
+from django.test import RequestFactory, override_settings
 from rest_framework.views import APIView
 
 from django_idempotency import FingerprintRules, IdempotencyPolicy
@@ -40,10 +40,13 @@ def test_rules_apply_to_a_large_body(write, kind, size):
 
 
 @LARGE
-def test_a_large_body_that_was_recorded_by_its_bytes_is_replayed_under_rules(write, kind, size):
+@pytest.mark.parametrize("rules", [FingerprintRules(), RULES])
+def test_a_large_body_that_was_recorded_by_its_bytes_is_replayed(write, kind, size, rules):
     body = write({"sent_at": 1, "text": "a" * size})
-    post(body, kind)
-    assert post(body, kind, fingerprint=RULES)["Idempotent-Replayed"] == "true"
+    request = RequestFactory().post("/", body, kind, headers={"Idempotency-Key": "k"})
+    with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1):  # Beyond the limit, the bytes are recorded.
+        idempotent_view(scope=lambda request: "shop", endpoint="order")(lambda request: HttpResponse())(request)
+    assert post(body, kind, endpoint="order", fingerprint=rules)["Idempotent-Replayed"] == "true"
 
 
 @pytest.mark.parametrize(("depth", "status"), [(MAX_DEPTH, 201), (MAX_DEPTH + 1, 400), (500_000, 400)])

@@ -13,7 +13,7 @@ import pytest
 from django.db import connection
 
 from django_idempotency.core.errors import StoreUnavailable
-from tests.support.repository.releases import ROOT
+from tests.support.repository.releases import RELEASES, ROOT, export
 
 from . import cases
 from .workers import running, scratch_database
@@ -113,13 +113,35 @@ def test_a_release_still_replays_its_records_after_the_migration(rolling, case):
 @each_sealed
 def test_old_and_new_workers_replay_each_others_responses(pair, rolling, case):
     first, second, key = pair
+    is_large = case["key"].endswith("large-json")
     status, case = rolling.answers[case["key"]]["status"], case | {"key": key}
     answer = first.ask("post", **case)
     effects = first.ask("effects_of", key=key)
     assert (answer["status"], answer["replayed"]) == (status, False)
+    if is_large and second is rolling.old:  # It would compare the bytes, so it must leave the retry to a new worker.
+        assert [second.ask("post", **each)["status"] for each in (case, changed(case))] == [503, 503]
+        second = first
     assert second.ask("post", **case) == replay_of(answer)
     assert second.ask("post", **changed(case))["status"] == 422
     assert second.ask("effects_of", key=key) == effects
+
+
+@pytest.mark.full
+def test_a_large_body_with_a_keyed_fingerprint_gets_no_422_beside_release_0_9(folder, monkeypatch):
+    monkeypatch.setenv("SHOP_ENCRYPTION_KEYS", "k" * 32)
+    fields = {"text": "x" * 300 * 1024, "amount": 4711}
+    of_old, of_new = (cases.request(key, "/drf/default/", json.dumps(fields)) for key in ("of-old", "of-new"))
+    with (
+        scratch_database(folder) as database,
+        running(export(RELEASES["0.9.0"], folder / "0.9.0"), database, folder) as old,
+        running(ROOT, database, folder) as new,
+    ):
+        new.ask("install")
+        answer = old.ask("post", **of_old)
+        assert new.ask("post", **of_old) == replay_of(answer)
+        answer = new.ask("post", **of_new)
+        assert old.ask("post", **of_new)["status"] == 503
+        assert new.ask("post", **of_new | {"body": json.dumps(fields, sort_keys=True)}) == replay_of(answer)
 
 
 @each_function
