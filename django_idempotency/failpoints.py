@@ -37,7 +37,7 @@ OF_AN_OPERATION = (
 )
 """A step can be named as well, such as before_call/authorise."""
 
-OF_A_TASK = ("before_hooks", "after_sent")
+OF_A_TASK = ("before_hooks", "before_sent", "after_sent")
 
 OF_A_SWEEPER = ("after_taken", "after_looked_up")
 

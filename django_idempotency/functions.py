@@ -98,6 +98,7 @@ def once(
         # Celery compares the arguments of a task with this signature before it sends a message.
         protected.__signature__ = work.signature  # type: ignore[attr-defined]
         protected.once_policy = policy  # type: ignore[attr-defined]
+        protected.once_has_template = isinstance(key, str)  # type: ignore[attr-defined]
         return protected
 
     return protect

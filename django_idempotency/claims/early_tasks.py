@@ -1,12 +1,14 @@
-"""Warn of tasks that a protected view or function queues before its COMMIT. Each queue is optional."""
+"""Warn of tasks that a protected view or function queues before its COMMIT. Each queue is optional.
+
+Celery needs no warning, because its messages are held.
+"""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from contextvars import ContextVar
-from functools import partial, wraps
+from functools import partial
 from importlib import import_module
 from threading import Event
 from typing import Any
@@ -18,16 +20,12 @@ from ..core.scope import endpoint_of
 from ..internals.django.db import within_test_case
 from ..notices import warn_once
 from ..scopes import written_to
+from .celery_calls import watch_celery
 from .claim import Claim, find_current_claim
 
-is_staging: ContextVar[bool] = ContextVar("django_idempotency_is_staging", default=False)
-"""Whether ``stage()`` is building a message. Celery sends its signal then, although nothing is published."""
+__all__ = ["watch_celery", "watch_eager_tasks", "watch_queues"]
 
-_watches_celery = Event()
 _watches_eager = Event()
-
-_eager_sender: ContextVar[Claim | None] = ContextVar("django_idempotency_eager_sender", default=None)
-"""The claim that has sent the eager task that is running. In production, a worker would run it outside that claim."""
 
 _HUEY_APP = "huey.contrib.djhuey"
 
@@ -38,7 +36,7 @@ _WARNING = (
 
 
 def watch_queues() -> None:
-    """Connect to the signal of each queue that is installed."""
+    """Watch each queue that is installed."""
     watch_celery()
     for package in ("django.tasks", "django_tasks"):  # The second is the backport.
         with suppress(ModuleNotFoundError):
@@ -53,49 +51,9 @@ def watch_queues() -> None:
         import_module("django_q.signals").pre_enqueue.connect(_check_django_q_task)
 
 
-def watch_celery() -> None:
-    """Connect once the project has imported Celery. That import takes longer than the one of this whole package."""
-    if not _watches_celery.is_set() and sys.modules.get("celery.signals"):
-        import_module("celery.signals").before_task_publish.connect(_check_celery_task)
-        _watches_celery.set()
-
-
 def watch_eager_tasks() -> None:
     """For a rehearsal: tasks that the settings of tests run at once go to a broker in production."""
     _watches_eager.set()
-    with suppress(ModuleNotFoundError):
-        canvas = import_module("celery.canvas")
-        # An eager chain, group or chord does not call apply_async() of its tasks.
-        workflows = [canvas.Signature.TYPES[name] for name in ("chain", "group", "chord")]
-        for sender in [import_module("celery").Task, *workflows]:
-            sender.apply_async = _check_if_eager(sender.apply_async)
-
-
-def _check_if_eager(apply_async: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(apply_async)
-    def check_and_apply(task: Any, /, *args: Any, **kwargs: Any) -> Any:
-        claim = find_current_claim()
-        if claim is _eager_sender.get() or not task.app.conf.task_always_eager:
-            return apply_async(task, *args, **kwargs)
-        _check_celery_task(task.name)
-        token = _eager_sender.set(claim)
-        try:
-            return apply_async(task, *args, **kwargs)
-        finally:
-            _eager_sender.reset(token)
-
-    return check_and_apply
-
-
-def _check_celery_task(sender: str, headers: Mapping[str, object] | None = None, **_: object) -> None:
-    """Celery sends no signal for an eager task."""
-    claim = _find_uncommitted_claim()
-    if claim is None or is_staging.get():
-        return
-    if headers and headers.get("retries"):
-        return  # self.retry() in a function under @once is meant for writes that are rolled back.
-    # Not delay_on_commit(), which signatures, chains, groups, chords and send_task() lack.
-    _warn(claim, sender, "Queue it in a hook of transaction.on_commit()")
 
 
 def _check_huey_task(_signal: str, task: Any) -> None:

@@ -1,4 +1,4 @@
-"""Where a claim continues in ``operations``. Only a request or a record that has an operation imports that folder."""
+"""Where a claim continues in a feature. Only a request or a record that needs the feature imports it."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from django.utils.module_loading import import_string
 PHASED_CLAIM = "django_idempotency.operations.claim.PhasedClaim"
 
 UNPACK_BY_OPERATION = "django_idempotency.operations.packing.unpack_by_operation"
+
+SEND_OR_HOLD = "django_idempotency.outbox.holding.send_or_hold"
 
 
 @cache

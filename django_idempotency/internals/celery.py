@@ -10,6 +10,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
+from amqp.exceptions import ChannelError, MessageNacked  # type: ignore[import-untyped]
 from celery import states
 from celery.contrib.django.task import DjangoTask
 from celery.exceptions import WorkerShutdown, WorkerTerminate
@@ -80,7 +81,7 @@ def read_eta(eta: datetime | str) -> datetime:
     return aware
 
 
-class _Ignoring(int):
+class Ignoring(int):
     """A true value for ``ignore_result`` that can be told from a ``True`` that the project has set."""
 
 
@@ -97,12 +98,12 @@ class RecordingProducer(Producer):
     def apply_async(self, args: Any, kwargs: dict[str, Any], options: dict[str, Any]) -> None:
         # Unless the result is ignored, Celery subscribes to it. An outage of Redis would then fail the transaction.
         self._ignore_result = options.get("ignore_result", self._ignore_result)
-        self._task.apply_async(args, kwargs, **options | {"producer": self, "ignore_result": _Ignoring(1)})
+        self._task.apply_async(args, kwargs, **options | {"producer": self, "ignore_result": Ignoring(1)})
         self._has_returned = True
 
     def publish(self, body: Any, **arguments: Any) -> None:  # type: ignore[override]
         headers = dict(arguments["headers"])
-        if isinstance(headers.get("ignore_result"), _Ignoring):
+        if isinstance(headers.get("ignore_result"), Ignoring):
             headers["ignore_result"] = self._ignore_result
         arguments |= {"body": body, "headers": headers}
         if not self._has_returned:
@@ -149,6 +150,27 @@ def redis_would_drop(producer: Any, exchange: str, routing_key: str) -> bool:
     if not exchange or producer.connection.transport.driver_type != "redis":
         return False
     return not producer.channel._lookup(exchange, routing_key)
+
+
+def ping(producer: Any) -> None:
+    """Wait for an answer of the broker on the connection of ``producer``. kombu has no such method."""
+    driver = producer.connection.transport.driver_type
+    if driver == "amqp":
+        producer.channel.basic_qos(0, 0, False)  # It is what a new channel has, and concerns only consumers.
+    elif driver == "redis":
+        with producer.channel.conn_or_acquire() as client:
+            client.ping()
+
+
+def is_refusal(error: Exception, exchange: str) -> bool:
+    """Return whether an error of ``publish()`` is an answer of the broker, which says that no queue has the message."""
+    if isinstance(error, ChannelError):  # The exchange is missing, or forbidden.
+        return True
+    is_of_redis = any(
+        each.__module__ == "redis.exceptions" and each.__name__ == "ResponseError" for each in type(error).__mro__
+    )
+    # The broker or a queue is full. An exchange may have passed the message to another queue, though.
+    return not exchange and (is_of_redis or isinstance(error, MessageNacked))
 
 
 _DELAY_EXCHANGE, _DELAY_BITS = "celery_delayed_27", 28

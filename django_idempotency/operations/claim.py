@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -44,8 +45,10 @@ from ..storage.standbys import require_replicated
 from ..transactions.blocks import Block
 from ..transactions.connecting import repeat_if_broken
 from ..transactions.errors import is_connection_failure, may_be_idle_timeout
+from ..transactions.held_work import held_work, store_held_work
 from ..transactions.on_commit import isolate_hooks, run_dropped_hooks
 from ..transactions.state import has_lost_connection, is_autocommit_off, mark_beginning, not_left_open, require_commit
+from ..transactions.writes import Writes
 from .definitions import Definition, registry
 from .hold_reasons import (
     LostConnection,
@@ -92,6 +95,9 @@ class PhasedClaim(Claim):
     The view runs outside these transactions. Its own writes commit at once.
     """
 
+    block: Block
+    """The transaction of the latest phase."""
+
     progress: Progress | None = None
     """The committed steps of the operation. None before its first phase or call."""
 
@@ -116,6 +122,9 @@ class PhasedClaim(Claim):
 
     begin_call: Callable[[float], bool] | None = None
     """A sweeper's hook. It gets the time-out of each call, and returns False if no time is left for it."""
+
+    handled_before_phase: BaseException | None = None
+    """The exception in whose ``except`` block the running phase has begun."""
 
     _driver: Any = None
     """The connection of the driver when the view began."""
@@ -253,12 +262,30 @@ class PhasedClaim(Claim):
     def _require_intact(self) -> None:
         if self.interruption is not None:
             raise self.interruption
-        if fault := self._block.find_fault():
+        if fault := self.block.find_fault():
             raise MisusedOperation(f"The transaction of a phase is not committed: {fault}.")
 
     @contextmanager
     def _transaction(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
-        """Run a step in its transaction. After an error, the record decides whether the step has failed."""
+        """Run a step in its transaction, for whose COMMIT the tasks wait that it starts after a write."""
+        self.handled_before_phase = sys.exc_info()[1]
+        try:
+            with self._committing(what, is_recorded):
+                self.writes = Writes([connections[self.store.alias]])
+                try:
+                    yield
+                finally:
+                    self.writes.stop()
+                self._require_intact()  # A codec is project code too, and may have broken the transaction.
+                store_held_work(self.transactions)
+        finally:
+            self.writes = self.handled_before_phase = None
+            if held := held_work.get(self.transactions):
+                held.settle(is_commit_in_doubt=self._unconfirmed is not None)
+
+    @contextmanager
+    def _committing(self, what: str, is_recorded: Callable[[Record], object]) -> Iterator[None]:
+        """Begin and end the transaction of a step. After an error, the record decides whether the step has failed."""
         connection = connections[self.store.alias]
         if is_autocommit_off(connection):
             raise MisusedOperation(
@@ -274,7 +301,7 @@ class PhasedClaim(Claim):
             atomic = transaction.atomic(using=connection.alias, durable=True)
             with not_left_open(connection):
                 atomic.__enter__()
-            block = self._block = Block(connection, atomic)
+            block = self.block = Block(connection, atomic)
             try:
                 mark_beginning(connection)
                 if self._is_durable:
@@ -282,7 +309,6 @@ class PhasedClaim(Claim):
                 if self.transactions.on_reopen is not None:
                     self.transactions.on_reopen()
                 yield
-                self._require_intact()  # A codec is project code too, and may have broken the transaction.
                 if self._is_durable:
                     hooks = isolate_hooks(connection)
                 self._unconfirmed = UnconfirmedCommit(what)

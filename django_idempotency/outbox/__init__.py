@@ -1,15 +1,16 @@
-"""The outbox: a task is stored in the transaction of its effect, and sent to its queue at least once."""
+"""The outbox: a task is stored in the transaction of its effect, and sent to its queue after the COMMIT."""
 
 from typing import TYPE_CHECKING
 
 from ..core.lazy_modules import import_export
 
-__all__ = ["Unroutable", "stage"]
+__all__ = ["Unroutable", "send_at_once", "stage"]
 
-_EXPORTS = {"Unroutable": ".errors.Unroutable", "stage": ".staging.stage"}
+_EXPORTS = {"Unroutable": ".errors.Unroutable", "send_at_once": ".holding.send_at_once", "stage": ".staging.stage"}
 
 if TYPE_CHECKING:
     from .errors import Unroutable
+    from .holding import send_at_once
     from .staging import stage
 else:
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from ..internals import celery
 from . import celery_messages
-from .errors import BrokerUnreachable
+from .errors import BrokerUnreachable, MayBeSent, Unroutable
 
 if TYPE_CHECKING:  # At run time, this would take the import lock of queues.base before that of its package.
     from .queues.base import Producers
@@ -29,6 +31,41 @@ def publish(app: Any, publications: list[dict[str, Any]], producers: Producers) 
             raise
         # The broker may have closed a connection that was idle. A new one also declares a deleted queue again.
         publish(app, publications, producers)
+
+
+def require_connection(app: Any, producers: Producers) -> None:
+    """Connect, or check that the broker has not closed an idle connection. A message on that would be in doubt."""
+    if app in producers:
+        try:
+            celery.ping(producers[app])
+        except Exception:  # noqa: BLE001 - each transport has its own errors
+            producers.pop(app).connection.collect()
+    if app not in producers:
+        producers[app] = _connect(app)
+
+
+def publish_once(app: Any, publications: list[dict[str, Any]], producers: Producers) -> None:
+    """Publish a task, and then its events.
+
+    :raises MayBeSent: the broker may have the task. After any other error, it does not.
+    """
+    task, *events = publications
+    require_connection(app, producers)
+    producer = producers[app]
+    try:
+        arguments = celery_messages.prepare(producer, task, _SOCKET_TIMEOUT)
+        try:
+            producer.publish(**arguments)
+        except Exception as error:
+            if isinstance(error, Unroutable) or celery.is_refusal(error, arguments["exchange"]):
+                raise
+            raise MayBeSent from error
+    except Exception:
+        producers.pop(app).connection.collect()  # A new one also declares a deleted queue again.
+        raise
+    if events:
+        with suppress(Exception):  # They only tell a monitor of the task.
+            publish(app, events, producers)
 
 
 def publish_copy(app: Any, publication: dict[str, Any], mark: str, producers: Producers) -> None:

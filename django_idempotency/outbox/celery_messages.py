@@ -43,10 +43,10 @@ def capture(task: Any, args: Any, kwargs: dict[str, Any], options: dict[str, Any
     """Return what ``apply_async()`` would publish: the task, and the event ``task-sent`` if that is enabled."""
     recorder = celery.RecordingProducer(task)
     recorder.apply_async(args, kwargs, options)
-    return [_serialize(task.app, each) for each in recorder.published]
+    return [serialize(task.app, each) for each in recorder.published]
 
 
-def _serialize(app: Any, arguments: dict[str, Any]) -> Publication:
+def serialize(app: Any, arguments: dict[str, Any]) -> Publication:
     stored = {name: value for name, value in arguments.items() if name not in ("retry", "retry_policy")}
     encoded = serialization.dumps(stored["body"], stored.pop("serializer"))  # type: ignore[no-untyped-call]
     stored["content_type"], stored["content_encoding"], stored["body"] = encoded
@@ -62,6 +62,14 @@ def publish(producer: Any, publication: Publication, timeout: float) -> None:
 
     :raises Unroutable: no queue has got it.
     """
+    producer.publish(**prepare(producer, publication, timeout))
+
+
+def prepare(producer: Any, publication: Publication, timeout: float) -> dict[str, Any]:
+    """Declare the queue of a message, and return the arguments of ``Producer.publish()``.
+
+    :raises Unroutable: no queue would get it.
+    """
     arguments = publication | {"headers": dict(publication["headers"]), "confirm_timeout": timeout}
     # The broker counts these two durations from the arrival of the message.
     age = max(0.0, time.time() - arguments.pop("captured_at"))
@@ -73,7 +81,7 @@ def publish(producer: Any, publication: Publication, timeout: float) -> None:
         producer.maybe_declare(celery.restore_entity(entity))
     if arguments["mandatory"] and celery.redis_would_drop(producer, arguments["exchange"], arguments["routing_key"]):
         raise Unroutable
-    producer.publish(**arguments)
+    return arguments
 
 
 def mark_as_kept(publication: Publication, staged_id: str) -> Publication:

@@ -20,8 +20,9 @@ from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
-from .errors import BrokerUnreachable
-from .queues import Message, UnbuiltMessage
+from .errors import BrokerUnreachable, describe_failure
+from .queues import HeldMessage, Message, UnbuiltMessage
+from .sending_once import send_once
 from .stored_messages import build_and_save_message, read_message
 from .threads import send_within, try_to_send
 
@@ -49,7 +50,7 @@ class Patience:
     """None until the first task has waited for the standby."""
 
 
-def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
+def send_committed(alias: str, row: StagedTask, patience: Patience, held: HeldMessage | None = None) -> None:
     """Try to send a task. Its effect is committed, so this raises only what ``task_eager_propagates`` asks for."""
     propagated = None
     try:
@@ -57,12 +58,12 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
             patience.is_replicated = _is_replicated(alias)
         if not patience.is_replicated:
             return
-        stored = read_message(row)
+        stored = held or read_message(row)
         message = _take_and_build(alias, row, stored) if isinstance(stored, UnbuiltMessage) else stored
         if message is None:
             return
         # Only a TestCase runs hooks inside a transaction. What another thread wrote would outlast the test.
-        if message.broker is None or connections[alias].in_atomic_block:
+        if isinstance(message, Message) and (message.broker is None or connections[alias].in_atomic_block):
             error = try_to_send(message, {})
             propagated = error if message.propagates else None
             _record(alias, {row: error}, {row: message})
@@ -74,7 +75,7 @@ def send_committed(alias: str, row: StagedTask, patience: Patience) -> None:
         raise propagated
 
 
-def _send_to_broker(alias: str, row: StagedTask, message: Message, patience: Patience) -> None:
+def _send_to_broker(alias: str, row: StagedTask, message: Message | HeldMessage, patience: Patience) -> None:
     """Send while the response can wait, and otherwise in the background."""
     began = time.monotonic()
     if began < _avoided_until.get(message.broker, 0):
@@ -82,10 +83,14 @@ def _send_to_broker(alias: str, row: StagedTask, message: Message, patience: Pat
     if patience.spent >= _FOREGROUND_SECONDS:
         _background().add(alias, row.pk)
         return
-    [error] = send_within(patience.seconds - patience.spent, [message])
+    if isinstance(message, HeldMessage):
+        error = send_once(alias, row, message, patience.seconds - patience.spent)
+    else:
+        [error] = send_within(patience.seconds - patience.spent, [message])
     if isinstance(error, BrokerUnreachable):
         _avoided_until[message.broker] = time.monotonic() + _AVOID_SECONDS
-    _record(alias, {row: error}, {row: message})
+    if isinstance(message, Message):
+        _record(alias, {row: error}, {row: message})
     patience.spent += time.monotonic() - began
 
 
@@ -126,6 +131,8 @@ def _send_rows(
     counted: Counter[str] = Counter()
     unreachable: set[str] = set()
     while rows := staged_tasks.take_due(alias, without=unreachable, own=own):
+        if own:
+            rows.sort(key=lambda row: own.index(row.pk))  # in the order of the calls
         if not _is_replicated(alias):
             staged_tasks.give_back(alias, rows)
             counted["tasks_kept"] += len(rows)
@@ -150,6 +157,7 @@ def _is_replicated(alias: str) -> bool:
 def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
     attempts: Attempts = {}
     read: dict[StagedTask, Message] = {}
+    held: dict[StagedTask, HeldMessage] = {}
     by_broker: dict[object, dict[StagedTask, Message]] = defaultdict(dict)
     for row in rows:
         try:
@@ -159,14 +167,32 @@ def _send_batch(alias: str, rows: Sequence[StagedTask]) -> Attempts:
         except Exception as error:  # noqa: BLE001 - a deployment may bring the task, or the key to decrypt it
             attempts[row] = error
         else:
-            by_broker[message.broker][row] = message
-            read[row] = message
+            if isinstance(message, HeldMessage):
+                held[row] = message
+            else:
+                by_broker[message.broker][row] = message
+                read[row] = message
     for broker, messages in by_broker.items():
         if broker is None:
             attempts |= {row: try_to_send(message, {}) for row, message in messages.items()}
         else:
             attempts.update(zip(messages, send_within(BATCH_SECONDS, [*messages.values()]), strict=False))
     _record(alias, attempts, read)
+    return attempts | _send_held(alias, held)
+
+
+def _send_held(alias: str, messages: dict[StagedTask, HeldMessage]) -> Attempts:
+    """Send one at a time, so that a crash leaves only one in doubt."""
+    attempts: Attempts = {}
+    unreachable = set()
+    deadline = time.monotonic() + BATCH_SECONDS
+    for row, message in messages.items():
+        if message.broker not in unreachable:
+            attempts[row] = send_once(alias, row, message, BATCH_SECONDS)
+            if isinstance(attempts[row], BrokerUnreachable):
+                unreachable.add(message.broker)
+        if time.monotonic() > deadline:
+            break
     return attempts
 
 
@@ -181,7 +207,6 @@ def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message])
             sent_tasks.expect(unreported, countdown=resending.countdown, pause=resending.first_pause)
     for row, error in attempts.items():
         if error is not None:
-            reason = type(error).__name__  # Its text may quote arguments, or the password of the broker.
-            reason += f" ({error_class(error)})" if error.__cause__ else ""
+            reason = describe_failure(error)
             logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
             staged_tasks.postpone(alias, row, reason)

@@ -29,24 +29,28 @@ _LEFT_TO_SENDER, _LEFT_TO_SWEEPER = 2.0, 60.0
 _FIRST_PAUSE, _LONGEST_PAUSE = 5.0, 600.0
 
 # The ORM cannot return an expression from an INSERT.
-_ADD = f"""
-INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error)
-VALUES (%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')
-RETURNING {PRIMARY}
-"""  # noqa: S608 - no user input
+_ADD = "INSERT INTO idempotency_staged_task (id, kind, name, message, staged_at, due_at, failures, last_error) VALUES"
+_ROW = "(%s, %s, %s, %s, statement_timestamp(), statement_timestamp() + make_interval(secs => %s), 0, '')"
 
 
-def add(alias: str, row: StagedTask) -> None:
+def add(alias: str, *rows: StagedTask) -> None:
+    for start in range(0, len(rows), BATCH):
+        _add_batch(alias, rows[start : start + BATCH])
+
+
+def _add_batch(alias: str, rows: Sequence[StagedTask]) -> None:
     connection = connections[alias]
     if is_flat(alias):
         _ask_coordinator(alias)
     elif connection.vendor == "postgresql":
+        values = [each for row in rows for each in (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER)]
         with connection.cursor() as cursor:
-            cursor.execute(_ADD, (row.pk, row.kind, row.name, bytes(row.message), _LEFT_TO_SENDER))
+            cursor.execute(f"{_ADD} {', '.join([_ROW] * len(rows))} RETURNING {PRIMARY}", values)
             primaries[connection] = cursor.fetchone()[0]
         return
-    row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
-    StagedTask.objects.using(alias).bulk_create([row])
+    for row in rows:
+        row.staged_at, row.due_at = Now(), _in(_LEFT_TO_SENDER)
+    StagedTask.objects.using(alias).bulk_create(rows)
 
 
 def take_due(alias: str, *, without: Collection[str] = (), own: Collection[UUID] = ()) -> list[StagedTask]:
@@ -100,6 +104,11 @@ def leave_to_sender(alias: str, row: StagedTask) -> None:
 
 def save_message(alias: str, row: StagedTask) -> None:
     _select(alias, [row]).update(kind=row.kind, message=row.message)
+
+
+def change_kind(alias: str, row: StagedTask, old: str, new: str) -> bool:
+    """Change the kind of a row, and hide it from sweepers for a while. Return whether it had the ``old`` one."""
+    return bool(_select(alias, [row]).filter(kind=old).update(kind=new, due_at=_in(_LEFT_TO_SWEEPER)))
 
 
 def postpone(alias: str, row: StagedTask, reason: str) -> None:

@@ -10,7 +10,6 @@ from django.db import connections, transaction
 from django.db.transaction import TransactionManagementError
 
 from ..claims.claim import current_claim, find_current_claim
-from ..claims.early_tasks import is_staging
 from ..conf import current
 from ..failpoints import hit_failpoint
 from ..internals.django import db
@@ -31,11 +30,7 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     :raises TransactionManagementError: the task would not share the transaction of its effect.
     """
     alias, staged_id = _choose_database(), uuid4()
-    before = is_staging.set(True)
-    try:
-        kind, name, packed = pack(task, args, kwargs, str(staged_id))
-    finally:
-        is_staging.reset(before)
+    kind, name, packed = pack(task, args, kwargs, str(staged_id))
     message = encode_message(pack_schemas(), packed, staged_id)
     row = StagedTask(id=staged_id, kind=kind, name=name, message=message)
     staged_tasks.add(alias, row)

@@ -12,7 +12,7 @@ from ..storage.encryption import decrypt, encrypt
 from ..storage.tenants import call_in_schemas
 from . import staged_tasks
 from .queues import unpack
-from .queues.base import Message, UnbuiltMessage
+from .queues.base import HeldMessage, Message, UnbuiltMessage
 
 
 def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
@@ -24,10 +24,10 @@ def _decode_message(row: StagedTask) -> tuple[bytes, bytes]:
     return schemas, packed
 
 
-def read_message(row: StagedTask) -> Message | UnbuiltMessage:
+def read_message(row: StagedTask) -> Message | UnbuiltMessage | HeldMessage:
     schemas, packed = _decode_message(row)
     message = unpack(row.kind, row.name, packed, str(row.pk))
-    if isinstance(message, UnbuiltMessage):
+    if not isinstance(message, Message):
         return message
     return replace(message, send=partial(call_in_schemas, schemas, message.send))
 

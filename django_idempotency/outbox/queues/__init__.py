@@ -9,10 +9,20 @@ from typing import Any
 
 from ..errors import BrokerUnreachable
 from . import django_tasks
-from .base import CELERY_CALL, CELERY_MESSAGE, DJANGO, Message, Producers, UnbuiltMessage
+from .base import (
+    CELERY_CALL,
+    CELERY_HELD,
+    CELERY_MESSAGE,
+    CELERY_TAKEN,
+    DJANGO,
+    HeldMessage,
+    Message,
+    Producers,
+    UnbuiltMessage,
+)
 
 # Pickles of earlier releases look for the error here.
-__all__ = ["BrokerUnreachable", "Message", "Producers", "UnbuiltMessage", "pack", "unpack"]
+__all__ = ["BrokerUnreachable", "HeldMessage", "Message", "Producers", "UnbuiltMessage", "pack", "unpack"]
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:
@@ -35,13 +45,17 @@ def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: st
     raise TypeError(f"stage() takes a task of Celery or django.tasks, not a {type(task).__name__}.")
 
 
-def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage:
+def unpack(kind: str, name: str, packed: bytes, staged_id: str) -> Message | UnbuiltMessage | HeldMessage:
     if kind in (CELERY_MESSAGE, CELERY_CALL):
         from . import celery
 
         if kind == CELERY_MESSAGE:
             return celery.unpack_message(name, packed, staged_id)
         return celery.unpack_call(name, packed, staged_id)
+    if kind in (CELERY_HELD, CELERY_TAKEN):
+        from . import celery_held
+
+        return celery_held.unpack(packed)
     if kind == DJANGO:
         return django_tasks.unpack(name, packed)
     raise NotImplementedError(f"A later version has staged this task as {kind!r}.")

@@ -13,6 +13,10 @@ CELERY_CALL = "celery"
 """The arguments of a task that is eager, overrides ``apply_async()``, or was staged by version 0.2."""
 CELERY_MESSAGE = "celery-message"
 """Version 0.2 takes any unknown kind for ``django.tasks``. It keeps these rows, because they have no "run_after"."""
+CELERY_HELD = "celery-held"
+"""The message of a plain call of Celery, which nobody has sent. Earlier releases keep a kind that they do not know."""
+CELERY_TAKEN = "celery-taken"
+"""Such a message that somebody has begun to send."""
 
 Producers = dict[Any, Any]
 """The connected producer of each Celery app, for one thread."""
@@ -39,6 +43,19 @@ class Message:
     propagates: bool = False
     """Whether the code that has committed gets the error of the task."""
     resending: Resending | None = None
+
+
+@dataclass(frozen=True)
+class HeldMessage:
+    """A message that must not be sent twice."""
+
+    connect: Callable[[Producers], object]
+    send: Callable[[Producers], object]
+    """Raises ``MayBeSent`` unless it knows whether the broker has the message."""
+    broker: object
+    task_id: str
+    may_repeat: bool
+    """Whether ``@once`` would recognise a second delivery."""
 
 
 @dataclass(frozen=True)

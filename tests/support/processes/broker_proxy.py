@@ -18,6 +18,7 @@ class BrokerProxy(socketserver.ThreadingTCPServer):
         self.upstream = parts.hostname, parts.port or {"amqp": 5672, "redis": 6379}[parts.scheme]
         self.url = url.replace(parts.netloc.rpartition("@")[2], f"127.0.0.1:{self.server_address[1]}")
         self.has_seen_task = self.is_closed = False
+        self._clients = []
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def __exit__(self, *exc_info):
@@ -25,7 +26,14 @@ class BrokerProxy(socketserver.ThreadingTCPServer):
         self.shutdown()
         self.server_close()
 
+    def close_connections(self):
+        """As a broker does with idle ones. New connections still work."""
+        for client in self._clients:
+            with suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+
     def finish_request(self, client, address):
+        self._clients.append(client)
         with suppress(OSError), socket.create_connection(self.upstream) as broker:
             while not self.is_closed:
                 for source in select.select([client, broker], [], [], 0.05)[0]:

@@ -56,6 +56,14 @@ def stage_task(text):
     import_module("shop.staged").leave(text)
 
 
+def hold_task(text, dies_at):
+    import_module("shop.staged").hold(text, dies_at)
+
+
+def discard_tasks():
+    import_module("shop.staged").StagedTask.objects.all().delete()
+
+
 def send_tasks():
     return import_module("shop.staged").sweep_and_receive()
 

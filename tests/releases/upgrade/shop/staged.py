@@ -7,9 +7,13 @@ from celery import Celery
 from django.db import connection, transaction
 from django.utils.timezone import now
 
+from django_idempotency import failpoints
+from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import stage
 from django_idempotency.outbox.sending import send_due
+
+from .effects import note
 
 app = Celery(broker="memory://", fixups=[], set_as_current=False)
 
@@ -24,11 +28,23 @@ def leave(text):
         connection.run_on_commit.clear()
 
 
+@once(key="{text}")
+def _write_and_delay(text):
+    note(text, "run")
+    receipt.apply_async([text], {"amount": 1}, queue="mail", task_id="held")
+
+
+def hold(text, dies_at):
+    failpoints.arm(f"{dies_at}:raise")
+    _write_and_delay(text)
+    failpoints.arm("")
+
+
 def sweep_and_receive():
     ids = {str(row.pk) for row in StagedTask.objects.all()}
     StagedTask.objects.update(due_at=now() - timedelta(hours=1))
     send_due("default")
     with app.connection() as broker:
         messages = list(iter(lambda: broker.default_channel.basic_get("mail", no_ack=True), None))
-    assert {each.headers["id"] for each in messages} <= ids
+    assert {each.headers["id"] for each in messages} <= ids | {"held"}
     return {"sent": sorted(repr(each.payload[:2]) for each in messages), "kept": StagedTask.objects.count()}

@@ -1,0 +1,101 @@
+"""Send a held message so that no crash, and no other sender, sends it a second time.
+
+A row is marked as taken before its message is published, and deleted afterwards. So a row that stays taken is in doubt.
+The mark is in ``kind``, which sweepers of earlier releases leave alone.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from threading import Lock
+
+from django.db import connections
+
+from ..core.errors import OutcomeUnknown
+from ..failpoints import hit_failpoint
+from ..models import StagedTask
+from ..storage.standbys import require_replicated
+from ..transactions.errors import error_class
+from . import sent_tasks, staged_tasks
+from .errors import BrokerUnreachable, MayBeSent, describe_failure
+from .queues.base import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, Producers
+from .threads import send_within, try_to_send
+
+logger = logging.getLogger("django_idempotency")
+
+
+def send_once(alias: str, row: StagedTask, held: HeldMessage, seconds: float) -> Exception | None:
+    """Send the message of a row, and record the outcome. Return None if nothing is left to do.
+
+    :param seconds: how long to wait for the connection, and then for the confirmation.
+    """
+    if row.kind == CELERY_TAKEN and not held.may_repeat:
+        _give_up(alias, row, held)
+        return MayBeSent()
+    # First, so that a crash while the broker is down leaves nothing in doubt.
+    [error] = send_within(seconds, [Message(held.connect, held.broker)])
+    if error is not None:
+        _keep(alias, row, error)
+        return error
+    if not staged_tasks.change_kind(alias, row, row.kind, CELERY_TAKEN):
+        return None  # Another sender was faster.
+    try:
+        require_replicated(connections[alias])  # After a failover, the row would look unsent.
+    except OutcomeUnknown as unreplicated:
+        _record(alias, row, held, unreplicated)
+        return unreplicated
+    hit_failpoint("before_sent")
+    return _send_and_record(held, seconds, lambda outcome: _record(alias, row, held, outcome), BrokerUnreachable())
+
+
+def send_unstored(held: HeldMessage, seconds: float) -> Exception | None:
+    """Send a message that has no row. After any other error than ``MayBeSent``, the broker does not have it."""
+    [error] = send_within(seconds, [Message(held.connect, held.broker)])
+    return error or _send_and_record(held, seconds, lambda _: None, MayBeSent())
+
+
+def _send_and_record(
+    held: HeldMessage, seconds: float, record: Callable[[Exception | None], None], if_late: Exception
+) -> Exception | None:
+    """If the broker is slow, the sending thread records the outcome later. So a late confirmation is no doubt."""
+    outcomes: list[Exception | None] = []
+    first = Lock()
+
+    def send(producers: Producers) -> None:
+        outcomes.append(try_to_send(Message(held.send, held.broker), producers))
+        if not first.acquire(blocking=False):
+            record(outcomes[0])
+
+    send_within(seconds, [Message(send, held.broker)])
+    if first.acquire(blocking=False):
+        return if_late
+    record(outcomes[0])
+    return outcomes[0]
+
+
+def _record(alias: str, row: StagedTask, held: HeldMessage, error: Exception | None) -> None:
+    if error is None:
+        hit_failpoint("after_sent")
+        staged_tasks.delete(alias, [row])
+    elif not isinstance(error, MayBeSent):
+        if row.kind == CELERY_HELD:  # Otherwise, an earlier attempt is still in doubt.
+            staged_tasks.change_kind(alias, row, CELERY_TAKEN, CELERY_HELD)
+        _keep(alias, row, error)
+    elif held.may_repeat:
+        _keep(alias, row, error)
+    else:
+        logger.warning("The broker has not confirmed the task %s (%s): %s", row.name, row.pk, error_class(error))
+        _give_up(alias, row, held)
+
+
+def _keep(alias: str, row: StagedTask, error: Exception) -> None:
+    reason = describe_failure(error)
+    logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
+    staged_tasks.postpone(alias, row, reason)
+
+
+def _give_up(alias: str, row: StagedTask, held: HeldMessage) -> None:
+    reason = f"It may have been sent, with the task id {held.task_id}."
+    if sent_tasks.give_up(sent_tasks.select(alias, row.pk).filter(kind=CELERY_TAKEN), reason):
+        logger.error("The task %s (%s) is not sent again: %s", row.name, row.pk, reason)
