@@ -37,6 +37,6 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
                 connection.set_rollback(True)  # The exception would have left its block.
         return response
     # Django calls the middleware after the rollback. It must run again only if that undoes its log of the crash.
-    if not by_middleware.are_uncommitted():
+    if not by_middleware.has_sent_write():
         handlers.skip_exception_hooks(request, error, response)
     return None

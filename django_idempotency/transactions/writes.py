@@ -63,6 +63,9 @@ class _Changes:
 class _Log:
     """Follows the statements and the savepoints of one connection."""
 
+    has_seen_write = False
+    """Even one that was rolled back."""
+
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         self.connection = connection
         self.changes = _Changes()
@@ -91,6 +94,7 @@ class _Log:
     def _note(self, statement: str, by_handler: bool) -> None:
         tables = set(statements.find_tables(statement))
         changes = self.changes
+        self.has_seen_write |= bool(tables)
         if by_handler and not all(map(statements.is_bookkeeping, tables)):
             self.changes = replace(changes, has_effect=True)
         elif tables:
@@ -120,11 +124,17 @@ class _Transaction:
         self.hooks = len(db.hooks_of(connection))
         self.blocks = db.count_blocks(connection)
         self._savepoints = db.count_savepoints(connection)
+        self._changed_rows = self._count_changed_rows()
+
+    def _count_changed_rows(self) -> int:
+        """Only SQLite counts them, also those that are rolled back."""
+        return getattr(self.connection.connection, "total_changes", 0)
 
     def ask_server(self, log: _Log) -> Written:
         """Return what has been written without a statement that shows it."""
         if self.connection.vendor != "postgresql":
-            return Written.EFFECT if log.has_called_routine() else Written.NOTHING
+            has_unseen_rows = self._count_changed_rows() > self._changed_rows and not log.has_seen_write
+            return Written.EFFECT if has_unseen_rows or log.has_called_routine() else Written.NOTHING
         if is_busy(self.connection):  # A query would wait for ever.
             return Written.EFFECT
         if not is_begun(self.connection):
@@ -244,14 +254,15 @@ class Writes(db.TransparentWrapper):
 
     def are_uncommitted(self) -> bool:
         """Return whether another process would miss something that was written. This may send a query."""
+        if self.has_sent_write():
+            return True
+        return any(each.ask_server(self._log_of(each.connection)) is Written.EFFECT for each in self._find_intact())
+
+    def has_sent_write(self) -> bool:
+        """Return whether the statements alone show a write that waits for the COMMIT."""
         self._read()
-        for transaction in self._find_intact():
-            log = self._log_of(transaction.connection)
-            if log.changes.has_effect or log.changes.incidental_tables:
-                return True
-            if transaction.ask_server(log) is Written.EFFECT:
-                return True
-        return False
+        changes = [self._log_of(each.connection).changes for each in self._find_intact()]
+        return any(each.has_effect or each.incidental_tables for each in changes)
 
     def _find_intact(self) -> list[_Transaction]:
         return [each for each in self._transactions.values() if not db.cannot_commit(each.connection)]

@@ -1,11 +1,11 @@
 """Where a key changes a view, the log says so once, and its advice makes the view answer as it does without a key."""
 
 from contextlib import nullcontext
-from itertools import count
+from itertools import chain, count, islice, repeat
 
 import pytest
 from django.contrib.auth.models import Group, Permission
-from django.db import DatabaseError, IntegrityError, connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.http import HttpResponse, StreamingHttpResponse
 from rest_framework.decorators import api_view
 
@@ -152,19 +152,25 @@ def by_cursor(names):
     return names.iterator(chunk_size=1)
 
 
-@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="only PostgreSQL ends a cursor at the commit")
-@pytest.mark.parametrize("limit", [0, 3])
-def test_a_stream_that_loses_its_cursor_at_the_commit_is_explained(site, serve, caplog, limit):
-    serve(stream_groups(by_cursor), max_response_bytes=limit)
-    response = site.send()
-    with pytest.raises(DatabaseError, match="cursor"):
-        b"".join(response.streaming_content)
-    (advice,) = find_advice(caplog)
-    assert "iterator()" in advice
+def peek_at_cursor(names):
+    rows = by_cursor(names)
+    return chain([next(rows)], rows)
 
 
-@pytest.mark.parametrize(("read", "limit"), [(iter, 3), (by_cursor, 9)], ids=["without iterator", "higher limit"])
-def test_with_the_advice_a_stream_of_rows_is_whole(site, serve, caplog, read, limit):
+@pytest.mark.parametrize("read", [iter, by_cursor, peek_at_cursor])
+@pytest.mark.parametrize("limit", [0, 3, 9])
+def test_a_stream_of_rows_is_whole(site, serve, caplog, read, limit):
     serve(stream_groups(read), max_response_bytes=limit)
     assert b"".join(site.send().streaming_content) == b"abcdefgh"
     assert find_advice(caplog) == []
+
+
+def test_three_megabytes_from_an_iterator_are_whole_under_the_default_limit(site, serve):
+    Group.objects.bulk_create(Group(name=f"{number:0149}\n") for number in range(20_000))
+    serve(lambda request: StreamingHttpResponse(Group.objects.values_list("name", flat=True).iterator()))
+    assert b"".join(site.send().streaming_content).count(b"\n") == 20_000
+
+
+def test_an_endless_stream_that_begins_with_rows_goes_on(site, serve):
+    serve(stream_groups(lambda names: chain(by_cursor(names), repeat("."))), max_response_bytes=3)
+    assert b"".join(islice(site.send().streaming_content, 7)) == b"abcdefgh..."
