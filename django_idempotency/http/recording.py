@@ -60,8 +60,6 @@ def render_and_classify(
         final = _complete_response(request, render() if callable(render) else response)
         status, judged_as = final.status_code, _effective_status(response, exception)
     is_success = status < 400
-    # A provider cannot correct an event, so its next delivery must run.
-    is_refused = is_refusal(status, exception) and not plan.is_webhook
 
     def record() -> RecordedResponse:
         if session and final.status_code < 500:  # as SessionMiddleware decides
@@ -80,6 +78,8 @@ def render_and_classify(
         status = 400
     if exception is None and any(have_errors):
         judged_as = 400
+    # A provider cannot correct an event, so its next delivery must run.
+    is_refused = is_refusal(status, exception) and not plan.is_webhook
     return final, HandlerResult(status, record, exception, judged_as, partial(discard, final), is_success, is_refused)
 
 

@@ -97,6 +97,12 @@ def test_each_use_of_the_same_arguments_has_its_own_deadline(waits):
     assert waits == [30, 30]
 
 
+def test_a_replayed_refusal_is_not_repeated(waits):
+    replayed = httpx.Response(429, headers={"Retry-After": "1", "Idempotent-Replayed": "true"})
+    send(httpx.Response(429), replayed, httpx.Response(201), **keyed(KEY))
+    assert len(waits) == 1
+
+
 def test_the_key_joins_the_headers_of_the_caller():
     arguments = keyed("k", headers={"X-Tenant": "7", "idempotency-key": "other"})
     assert arguments["headers"] == {"X-Tenant": "7", "Idempotency-Key": "k"}

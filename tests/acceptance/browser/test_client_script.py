@@ -79,6 +79,10 @@ def test_the_attempt_after_a_recorded_refusal_has_a_new_key(browser, refusal):
     assert [order(browser, refusal=refusal), order(browser)] == [(f"error {refusal}", 0), (201, 1)]
 
 
+def test_a_recorded_429_ends_the_retries_and_the_next_attempt_has_a_new_key(browser):
+    assert [order(browser, refusal=429, counts=1), order(browser)] == [("error 429", 1), (201, 2)]
+
+
 @pytest.fixture
 def unpaid(committed_on_server):
     return Order.objects.create(owner=User.objects.create(username="ann"), amount=500)

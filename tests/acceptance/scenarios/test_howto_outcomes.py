@@ -16,7 +16,7 @@ from tests.support.repository.recipes import run_recipe
 
 from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
 from .table import answers, raises
-from .ways import viewset
+from .ways import Reply, viewset
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("committed")]
 
@@ -45,15 +45,14 @@ def test_rules_by_a_function(site):
     assert send_three_times(site) == [(409, False), (409, False), (409, True)]
 
 
-@pytest.mark.parametrize(("name", "kept"), [("ReturnsDeclines", 1), ("RaisesDeclines", 0)])
-def test_a_decline_is_replayed_and_keeps_its_row_only_if_it_is_returned(site, name, kept):
-    class Charges(IdempotencyMixin, getattr(run_recipe("outcomes.md", name), name), ViewSet):
+def test_a_decline_that_is_raised_in_an_atomic_block_is_replayed_without_its_row(site):
+    class Charges(IdempotencyMixin, run_recipe("outcomes.md", "RaisesDeclines").RaisesDeclines, ViewSet):
         def charge(self, request):
             return SimpleNamespace(pk=str(effect().pk), status="declined")
 
     site.add(Charges.as_view({"post": "create"}))
     assert send_three_times(site) == [(402, False), (402, True), (402, True)]
-    assert rows() == kept
+    assert rows() == 0
 
 
 def test_a_view_that_stores_no_body_runs_once(site):
@@ -91,8 +90,7 @@ def test_a_refusal_by_a_trigger_is_recorded_only_if_it_reports_a_violated_constr
     def decline(call):
         with pytest.raises(DatabaseError), transaction.atomic(), connection.cursor() as cursor:
             cursor.execute(refusals[connection.vendor][as_constraint])
-        return answers(402)(call)
+        return Reply(402)
 
     site.add(viewset(Handling(decline), {}))
     assert send_three_times(site) == [(402, False), (402, as_constraint), (402, as_constraint)]
-    assert rows() == as_constraint

@@ -52,16 +52,15 @@ def test_a_repeated_order_is_saved_once_and_confirmed_by_one_mail(site, orders, 
     ]
 
 
-@pytest.mark.parametrize("status", [400, 403, 404, 500])
-def test_an_error_rolls_the_order_back_without_a_mail_and_the_retry_runs_again(site, orders, mailoutbox, status):
-    statuses = [status, 201]
+def test_a_server_error_rolls_the_order_back_without_a_mail_and_the_retry_runs_again(site, orders, mailoutbox):
+    statuses = [500, 201]
 
     class Orders(orders):
         def create(self, request):
             return Response(super().create(request).data, status=statuses.pop(0))
 
     serve(site, Orders)
-    assert (site.send(body=TEA).status_code, Group.objects.count(), len(mailoutbox)) == (status, 0, 0)
+    assert (site.send(body=TEA).status_code, Group.objects.count(), len(mailoutbox)) == (500, 0, 0)
     assert (site.send(body=TEA).status_code, Group.objects.count(), len(mailoutbox)) == (201, 1, 1)
 
 

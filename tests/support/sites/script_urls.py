@@ -24,12 +24,17 @@ PAGE = """<!doctype html><title>Cart</title>
 
 
 class Orders(IdempotencyMixin, APIView):
-    """Each order is a group. With the cookie ``refusal``, the view refuses with that status."""
+    """Each order is a group. With the cookie ``refusal``, the view refuses with that status.
+
+    With the cookie ``counts``, it adds a group before that.
+    """
 
     authentication_classes = permission_classes = ()
     idempotency_policy = IdempotencyPolicy(scope=lambda request: "ann", methods=["POST", "PUT", "PATCH", "DELETE"])
 
     def post(self, request):
+        if "counts" in request.COOKIES:
+            Group.objects.create(name=uuid4().hex)
         if refusal := request.COOKIES.get("refusal"):
             return Response({"detail": "No."}, status=int(refusal))
         return Response({"order": Group.objects.create(name=uuid4().hex).pk}, status=201)

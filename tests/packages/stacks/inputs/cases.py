@@ -14,6 +14,7 @@ from django.core.cache import cache
 from django.db import OperationalError, connection
 from django.urls import path
 from django.utils import timezone
+from django_otp.plugins.otp_static.models import StaticDevice
 from djangorestframework_camel_case.parser import CamelCaseJSONParser
 from knox.auth import TokenAuthentication
 from knox.models import AuthToken
@@ -65,6 +66,24 @@ def serve(settings):
 @pytest.fixture
 def ann():
     return User.objects.create_user("ann", password="right")
+
+
+@pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
+@pytest.mark.parametrize("is_raised", [False, True])
+@pytest.mark.parametrize("make_key", [lambda: None, lambda: "k", lambda: uuid4().hex], ids=["none", "one", "new"])
+def test_django_otp_locks_a_caller_out_with_and_without_keys(serve, ann, settings, mode, is_raised, make_key):
+    def confirm(view, request):
+        if StaticDevice.objects.get().verify_token(request.data["code"]):
+            return Response(status=201)
+        if is_raised:
+            raise PermissionDenied
+        return Response(status=403)
+
+    settings.OTP_STATIC_THROTTLE_FACTOR = 3600
+    StaticDevice.objects.create(user=ann).token_set.create(token="right")
+    post = serve({"mode": mode}, ann, post=confirm)
+    assert [post({"code": code}, key=make_key()).status_code for code in ("a", "b", "right")] == [403] * 3
+    assert StaticDevice.objects.get().throttling_failure_count == 1
 
 
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])

@@ -9,6 +9,8 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "axes",
     "django_idempotency",
+    "django_otp",
+    "django_otp.plugins.otp_static",
     "knox",
     "oauth2_provider",
     "rest_framework_api_key",
