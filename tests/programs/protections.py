@@ -52,6 +52,10 @@ PLAIN = "storage/new_connections.py"
 
 PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "signature": (Edit("http/special_cases/verification.py", "if not is_valid:", "if False:"),),
+    "record of a refusal": (Edit("claims/failures.py", "if written is Written.EFFECT:", "if False:"),),
+    "write without a statement": (Edit("transactions/writes.py", "if ids <= self._savepoints:", "if True:"),),
+    "refused content": (Edit("claims/corrections.py", "if name == REFUSED_BEFORE:", "if False:"),),
+    "sender of a correction": (Edit("claims/claiming.py", "attempt.sender = request.sender", 'request.sender = ""'),),
     "unsigned id of a webhook": (Edit("signatures.py", "if _has_two_ids(headers):\n            return False", "pass"),),
     "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
     "lease of a resumed key": (
@@ -181,6 +185,10 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
 
 EXPECTED_IN = {
     "unknown status in an export": "tests/unit/test_export_charges.py",
+    "record of a refusal": "tests/acceptance/scenarios/test_kept_writes.py",
+    "write without a statement": "tests/acceptance/scenarios/test_kept_writes.py",
+    "refused content": "tests/acceptance/scenarios/test_corrections.py",
+    "sender of a correction": "tests/acceptance/scenarios/test_corrections.py",
     "probe of msgspec": "tests/packages/extras/test_msgspec.py",
     "guard of migrate": "tests/integration/management/test_migration_guard.py",
     **{name: "tests/integration/storage/test_new_connections.py" for name in PROTECTIONS if name.startswith("plain: ")},
