@@ -21,8 +21,9 @@ def test_the_schema_has_the_tag_the_preconditions_and_their_refusals(mixins, key
     validate_schema(schema)
     one = schema["paths"]["/accounts/{id}/"]
     assert headers_of(one["patch"]) == {"If-Match": True, **key}
-    assert headers_of(one["put"]) == {"If-Match": False, "If-None-Match": False}
-    assert set(one["put"]["responses"]) == {"200", "201", "412", "428"}
+    assert headers_of(one["put"]) == {"If-Match": False, "If-None-Match": False, **dict.fromkeys(key, False)}
+    of_key = {"400", "409", "410", "422", "503"} if key else set()
+    assert set(one["put"]["responses"]) == {"200", "201", "412", "428"} | of_key
     assert "ETag" in one["get"]["responses"]["200"]["headers"]
     assert "headers" not in schema["paths"]["/accounts/"]["get"]["responses"]["200"]
 
