@@ -103,7 +103,7 @@ class ChargeViewSet(
         """Charge an account. If its balance is too low, respond with 402 and the declined charge.
 
         The view returns the 402, so the declined charge is saved. Raising it, as ``move`` does, would roll the charge
-        back. Either way, a retry gets the same response.
+        back under ``ATOMIC_REQUESTS``. Either way, a retry gets the same response.
         """
         serializer = ChargeRequest(data=request.data)
         serializer.is_valid(raise_exception=True)
@@ -219,7 +219,7 @@ class CardPaymentViewSet(
 def move(request: Request) -> Response:
     """Move money between two of the user's accounts.
 
-    If the balance is too low, the view raises an exception. Its writes are rolled back, and a retry gets the same 402.
+    If the balance is too low, the view raises an exception before it has written. A retry gets the same 402.
     """
     serializer = MoveRequest(data=request.data)
     serializer.is_valid(raise_exception=True)

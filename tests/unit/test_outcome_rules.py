@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from django_idempotency import Decision, OutcomeRules
-from django_idempotency.core.outcome_rules import RELEASED_STATUSES
+from django_idempotency.core.outcome_rules import RELEASED_STATUSES, Ruling
 
 SEAL, RELEASE = Decision.SEAL, Decision.RELEASE
 
@@ -43,6 +43,28 @@ def test_a_raised_error_is_judged_by_its_own_status_whatever_it_is_rendered_as()
     assert rules.decision(422, Invalid()) is RELEASE
     assert rules.decision(200, Invalid()) is RELEASE
     assert rules.decision(402, Declined()) is SEAL
+
+
+@pytest.mark.parametrize("status", sorted(RELEASED_STATUSES))
+def test_by_default_only_a_failed_precondition_is_released_after_a_write(status):
+    assert OutcomeRules().rule_on(status, None, None) == Ruling(RELEASE, forces_release=status in (412, 428))
+
+
+def test_a_failed_precondition_is_released_after_a_write_whatever_it_is_rendered_as():
+    class Stale(Exception):
+        status_code = 412
+
+    assert OutcomeRules().rule_on(409, Stale(), None) == Ruling(RELEASE, forces_release=True)
+
+
+@pytest.mark.parametrize("decision", Decision)
+def test_each_kind_of_rule_that_releases_does_so_after_a_write_too(decision):
+    for rules in (
+        OutcomeRules(by_status={400: decision}),
+        OutcomeRules(by_exception={Invalid: decision}),
+        OutcomeRules(decide=lambda status, exception: decision),
+    ):
+        assert rules.rule_on(400, Invalid(), None) == Ruling(decision, forces_release=decision is RELEASE)
 
 
 def test_an_unhandled_failure_is_never_recorded_though_it_declares_a_harmless_status():

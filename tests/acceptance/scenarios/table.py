@@ -14,7 +14,7 @@ from django.db import Error as DatabaseFailure, IntegrityError, connection, tran
 from django.http import Http404
 from rest_framework import exceptions
 
-from django_idempotency import FingerprintRules
+from django_idempotency import Decision, FingerprintRules, OutcomeRules
 from django_idempotency.core.errors import KeyReused
 from example_project.payments.models import Transfer
 
@@ -27,6 +27,7 @@ class Kind(Enum):
 
     FRESH = "entered, its row kept, its answer recorded"
     UNDONE = "entered, its row undone, its answer recorded all the same"
+    CORRECTABLE = "entered, its row kept, its refusal recorded until a corrected request takes the key"
     REPLAYED = "not entered; the recorded answer again"
     RELEASED = "entered, its row undone, the project's own answer, the key free"
     REFUSED = "not entered; a problem of ours"
@@ -49,6 +50,10 @@ def fresh(status: int = 201, **send: Any) -> Step:
 
 def undone(status: int, **send: Any) -> Step:
     return Step(Kind.UNDONE, status, send=send)
+
+
+def correctable(status: int, **send: Any) -> Step:
+    return Step(Kind.CORRECTABLE, status, send=send)
 
 
 def replayed(status: int = 201, **send: Any) -> Step:
@@ -90,6 +95,20 @@ def raises(make: Callable[[], BaseException]) -> Behaviour:
 
     def behave(call: Call) -> Reply:
         effect()
+        raise make()
+
+    return behave
+
+
+def refuses_unwritten(status: int) -> Behaviour:
+    """Answer before any write."""
+    return lambda call: Reply(status, {"detail": "no"})
+
+
+def raises_unwritten(make: Callable[[], BaseException]) -> Behaviour:
+    """Raise before any write."""
+
+    def behave(call: Call) -> Reply:
         raise make()
 
     return behave
@@ -160,6 +179,7 @@ def marks_for_rollback(status: int) -> Behaviour:
 class Scenario:
     """:param does: what the handler does at its first entry, its second, and so on; the last repeats.
     :param steps: what the client sends and hears.
+    :param steps_in_atomic_requests: what it sends and hears under ATOMIC_REQUESTS, if that differs.
     :param policy: fields of the policy.
     :param open: anonymous callers get as far as the key.
     :param rest_only: raises what only the REST framework turns into an answer.
@@ -171,6 +191,7 @@ class Scenario:
     name: str
     does: tuple[Behaviour, ...]
     steps: tuple[Step, ...]
+    steps_in_atomic_requests: tuple[Step, ...] = ()
     policy: Mapping[str, Any] = field(default_factory=dict)
     open: bool = False
     rest_only: bool = False
@@ -185,6 +206,9 @@ class Scenario:
 def scenario(name: str, does: Behaviour | tuple[Behaviour, ...], *steps: Step, **options: Any) -> Scenario:
     return Scenario(name, does if isinstance(does, tuple) else (does,), steps, **options)
 
+
+RELEASING = OutcomeRules(by_status=dict.fromkeys((400, 401, 403), Decision.RELEASE))
+"""Under these rules, a refusal rolls its writes back."""
 
 HEADERS = {"Location": "/things/7/", "ETag": '"v1"', "Link": "</next>; rel=next", "X-Balance": "58"}
 
@@ -204,10 +228,11 @@ REPLAYS = [
     scenario("a status of the project's own", answers(499), fresh(499), replayed(499)),
     *(
         scenario(
-            f"a raised {name} is recorded once and its writes are undone",
+            f"a raised {name} is recorded once, with the writes that Django keeps",
             raises(make),
-            undone(status),
+            fresh(status),
             replayed(status),
+            steps_in_atomic_requests=(undone(status), replayed(status)),
             rest_only=True,
             transactional=True,
             in_test_case=status == 402,
@@ -216,6 +241,16 @@ REPLAYS = [
             ("402", 402, lambda: api_exception(402)),
             ("teapot", 418, Teapot),
         ]
+    ),
+    scenario(
+        "a raised 402 is recorded without its writes where the policy says so",
+        raises(lambda: api_exception(402)),
+        undone(402),
+        replayed(402),
+        policy={"rollback_on_exception": True},
+        rest_only=True,
+        transactional=True,
+        in_test_case=True,
     ),
 ]
 
@@ -405,14 +440,25 @@ ISOLATION = [
 CORRECTED = {**BODY, "currency": "USD"}
 
 
+def steps_of_release(status: int) -> tuple[Step, ...]:
+    return (released(status), fresh(body=CORRECTED), replayed(body=CORRECTED))
+
+
 def free(name: str, *does: Behaviour, status: int, **options: Any) -> Scenario:
     """The first answer leaves the key free: the corrected request, which is another one, runs under it."""
+    return scenario(name, (*does, answers()), *steps_of_release(status), **options)
+
+
+def kept(name: str, does: Behaviour, *, status: int, **options: Any) -> Scenario:
+    """The first answer stays with its row, and its retry writes nothing. The corrected request takes its key."""
     return scenario(
         name,
-        (*does, answers()),
-        released(status),
+        (does, answers()),
+        correctable(status),
+        replayed(status),
         fresh(body=CORRECTED),
         replayed(body=CORRECTED),
+        refused(422, "key-reused"),
         **options,
     )
 
@@ -430,16 +476,17 @@ RAISED: list[tuple[str, int, bool, Callable[[], BaseException]]] = [
 """What is raised, the status that it comes to, whether only the REST framework knows that, and how it is made."""
 
 OUTCOMES = [
-    *(
-        free(
-            f"a returned {status}",
-            answers(status),
-            status=status,
-            in_test_case=True,
-            transactional=True,
-        )
-        for status in (400, 500)
+    kept("a returned 400 after a write", answers(400), status=400, in_test_case=True, transactional=True),
+    free("a returned 400 before any write", refuses_unwritten(400), status=400, in_test_case=True, transactional=True),
+    free(
+        "a returned 400 that a rule releases",
+        answers(400),
+        status=400,
+        policy={"outcomes": RELEASING},
+        in_test_case=True,
+        transactional=True,
     ),
+    free("a returned 500", answers(500), status=500, in_test_case=True, transactional=True),
     *(
         free(
             f"a raised {status}",
@@ -452,8 +499,8 @@ OUTCOMES = [
     ),
     *(
         free(
-            f"a raised {name}",
-            raises(make),
+            f"a raised {name}" if status >= 500 else f"a raised {name} before any write",
+            raises(make) if status >= 500 else raises_unwritten(make),
             status=status,
             rest_only=rest_only,
             transactional=name in ("Http404", "RuntimeError", "IntegrityError", "ValidationError"),
@@ -461,9 +508,41 @@ OUTCOMES = [
         )
         for name, status, rest_only, make in RAISED
     ),
+    *(
+        kept(
+            f"a raised {name} after a write",
+            raises(make),
+            status=status,
+            steps_in_atomic_requests=steps_of_release(status),
+            rest_only=rest_only,
+            transactional=name in ("Http404", "ValidationError"),
+            in_test_case=name in ("Http404", "ValidationError"),
+        )
+        for name, status, rest_only, make in RAISED
+        if status < 500
+    ),
+    free(
+        "a raised Http404 whose writes the policy rolls back",
+        raises(Http404),
+        status=404,
+        policy={"rollback_on_exception": True},
+        transactional=True,
+    ),
+    scenario(
+        "two wrong requests that write, then a right one",
+        (answers(400), answers(404), answers()),
+        correctable(400),
+        correctable(404, body=CORRECTED),
+        refused(422, "key-reused"),
+        replayed(404, body=CORRECTED),
+        fresh(body={**BODY, "currency": "CHF"}),
+        replayed(body={**BODY, "currency": "CHF"}),
+        refused(422, "key-reused", body=CORRECTED),
+        transactional=True,
+    ),
     scenario(
         "two wrong requests, then a right one",
-        (answers(400), answers(404), answers()),
+        (refuses_unwritten(400), refuses_unwritten(404), answers()),
         released(400),
         released(404, body=CORRECTED),
         fresh(),

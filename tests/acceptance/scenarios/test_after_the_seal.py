@@ -94,7 +94,7 @@ def test_a_refusal_is_not_sealed_if_a_wrapper_has_kept_its_writes_from_being_und
             marks_for_rollback()
         return execute(sql, *arguments)
 
-    site.add(WAYS["viewset"](Handling(raises(lambda: api_exception(402))), {}))
+    site.add(WAYS["viewset"](Handling(raises(lambda: api_exception(402))), {"rollback_on_exception": True}))
     with connection.execute_wrapper(break_before_rollback):
         assert (site.send().status_code, rows(), records()) == (503, 0, 0)
     assert (site.send().status_code, rows(), records()) == (402, 0, 1)

@@ -28,7 +28,7 @@ from example_project.payments.models import Transfer
 from tests.support.sites.opting_out import opt_out_by_wrapper
 
 from .site import Handling, assert_replays, effect, problem, records, rows
-from .table import answers, api_exception, raises
+from .table import RELEASING, answers, api_exception, raises
 from .transaction_helpers import end_session, postgres_only, tells_blocks
 from .ways import WAYS, Reply, every_framework, function, viewset
 
@@ -194,7 +194,7 @@ class TestInFrontOfTheView:
     @pytest.mark.parametrize("key", ["k", None, ""], ids=["key", "no key", "malformed key"])
     def test_wrong_pins_are_counted_though_the_key_is_released(self, site, in_atomic_requests, way, key):
         in_atomic_requests()
-        view = way(Handling(answers(403)), {})
+        view = way(Handling(answers(403)), {"outcomes": RELEASING})
 
         def counting(request, **arguments):
             effect("wrong PIN")
@@ -244,7 +244,8 @@ class TestInFrontOfTheView:
     def test_its_hooks_run_though_the_key_is_released(self, site, in_atomic_requests):
         """Also if it has sent no statement, so that the transaction looks unused."""
         in_atomic_requests()
-        site.add(with_hook(function(Handling(answers(403)), {"scope": lambda request: "ann"}), audit := Mock()))
+        view = function(Handling(answers(403)), {"scope": lambda request: "ann", "outcomes": RELEASING})
+        site.add(with_hook(view, audit := Mock()))
         assert site.send(user=None).status_code == 403
         assert (audit.call_count, rows()) == (1, 0)
 

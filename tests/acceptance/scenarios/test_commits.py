@@ -29,7 +29,7 @@ from tests.support.timing.crowds import Crowd
 from tests.support.timing.waiting import eventually
 
 from .site import Handling, assert_replays, effect, problem, records, rows
-from .table import answers, api_exception
+from .table import RELEASING, answers, api_exception
 from .ways import Reply, every_framework, function, viewset
 
 committing = pytest.mark.usefixtures("committed")
@@ -68,14 +68,22 @@ class TestHooks:
 
     def test_hooks_do_not_run_for_writes_that_were_undone(self, site, mode):
         hooks = Hooks(declines)
-        site.add(viewset(Handling(hooks), {"mode": mode}))
+        site.add(viewset(Handling(hooks), {"mode": mode, "rollback_on_exception": True}))
         first = site.send()
         assert_replays(site.send(), first)
         assert (hooks.ran, rows()) == (0, 0)
 
+    @pytest.mark.parametrize("refusal", [declines, answers(400)], ids=["raised", "returned"])
+    def test_hooks_run_once_for_writes_that_a_refusal_keeps(self, site, mode, refusal):
+        hooks = Hooks(refusal)
+        site.add(viewset(Handling(hooks), {"mode": mode}))
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (hooks.ran, rows()) == (1, 1)
+
     def test_hooks_do_not_run_when_the_key_is_released(self, site, mode):
         hooks = Hooks(answers(400))
-        site.add(function(Handling(hooks, answers()), {"mode": mode}))
+        site.add(function(Handling(hooks, answers()), {"mode": mode, "outcomes": RELEASING}))
         assert site.send().status_code == 400
         assert site.send().status_code == 201
         assert hooks.ran == 0
@@ -147,7 +155,8 @@ class TestHooksInsideATestCase:
         assert hooks.ran == 1
 
     def test_hooks_of_undone_writes_are_gone(self, site, django_capture_on_commit_callbacks, mode):
-        site.add(viewset(Handling(Hooks(declines), Hooks(answers(400))), {"mode": mode}))
+        policy = {"mode": mode, "rollback_on_exception": True, "outcomes": RELEASING}
+        site.add(viewset(Handling(Hooks(declines), Hooks(answers(400))), policy))
         with django_capture_on_commit_callbacks() as callbacks:
             assert site.send().status_code == 402
             assert site.send("another").status_code == 400
@@ -319,7 +328,7 @@ class TestLostAnswers:
         first = site.send()
         assert first.status_code == 402
         assert_replays(site.send(), first)
-        assert (handler.entered, rows()) == (1, 0)
+        assert (handler.entered, rows()) == (1, 1)
 
     @postgres_only
     @pytest.mark.parametrize("error", [Interrupted(), LookupError()], ids=["BaseException", "Exception"])

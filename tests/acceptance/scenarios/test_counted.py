@@ -24,7 +24,7 @@ from tests.support.timing.crowds import Crowd
 from tests.support.timing.leases import let_leases_lapse
 
 from .site import Handling, effect, problem, records, rows
-from .table import answers, raises
+from .table import answers, raises, refuses_unwritten
 from .ways import Reply, every_framework, function, viewset
 
 pytestmark = [pytest.mark.wide, pytest.mark.usefixtures("committed")]
@@ -51,12 +51,19 @@ def test_first_a_new_one_then_replays_and_mismatches(site, heard, way):
 
 
 @every_framework
-@pytest.mark.parametrize("behave", [answers(400), raises(RuntimeError)], ids=["refusal", "error"])
+@pytest.mark.parametrize("behave", [refuses_unwritten(400), raises(RuntimeError)], ids=["refusal", "error"])
 def test_what_leaves_the_key_free_is_new_and_released(site, heard, way, behave):
     site.add(way(Handling(behave), {}))
     site.send()
     assert heard.take() == ["new", "released"]
     assert records() == 0
+
+
+@every_framework
+def test_a_refusal_after_a_write_is_replayed_and_its_correction_is_new(site, heard, way):
+    site.add(way(Handling(answers(400), answers()), {}))
+    assert [site.send(body={"amount": amount}).status_code for amount in (0, 0, 1)] == [400, 400, 201]
+    assert heard.take() == ["new", "replayed", "new"]
 
 
 @every_framework
@@ -312,7 +319,7 @@ class TestLate:
     @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="SQLite has one writer")
     def test_what_died_under_a_lease_is_not_gone_on_with_late(self, site, heard):
         """Its claim may itself have come after the record was gone, and died before it was refused."""
-        site.add(viewset(Handling(answers(400), answers()), {"mode": LEASED, "refuse_late": True}))
+        site.add(viewset(Handling(answers(503), answers()), {"mode": LEASED, "refuse_late": True}))
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(type(store_for("default")), "release", lambda *_: False)
             site.send()

@@ -200,10 +200,11 @@ def test_a_tenant_that_is_reset_after_the_handler_stays_reset_if_the_key_is_rele
         idempotency_policy = IdempotencyPolicy(mode=mode)
 
         def post(self, request):
-            effect()
+            if request.data["status"] != 400:  # A write would make the key record that refusal.
+                effect()
             return Response({}, status=request.data["status"] or 1 / 0)
 
-    for atomic_requests, status in product((False, True), (400, None)):
+    for atomic_requests, status in product((False, True), (400, 503, None)):
         with case(f"{atomic_requests=}, {status=}"):
             in_atomic_requests(atomic_requests)
             site.add(Charge.as_view())
@@ -245,7 +246,7 @@ def test_a_tenant_stays_reset_after_a_query_with_a_name_that_resembles_set_confi
     class Charge(IdempotencyMixin, APIView):
         def post(self, request):
             effect()
-            return Response({}, status=400)
+            return Response({}, status=503)
 
         def finalize_response(self, request, response):
             cursor.execute("RESET shop.tenant")
@@ -257,7 +258,7 @@ def test_a_tenant_stays_reset_after_a_query_with_a_name_that_resembles_set_confi
         cursor.execute("SET shop.tenant = 'acme'")
         status = site.send().status_code
         cursor.execute("SHOW shop.tenant; RESET shop.tenant")
-        assert (status, cursor.fetchone(), rows()) == (400, ("",), 0)
+        assert (status, cursor.fetchone(), rows()) == (503, ("",), 0)
 
 
 @pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")

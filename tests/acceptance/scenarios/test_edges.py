@@ -67,7 +67,7 @@ class TestTransactionsByHand:
             connection.savepoint()
             raise api_exception(402)
 
-        site.add(viewset(Handling(handle), {}))
+        site.add(viewset(Handling(handle), {"rollback_on_exception": True}))
         first = site.send()
         assert_replays(site.send(), first)
         assert (first.status_code, rows()) == (402, 0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from django.core.exceptions import ValidationError
-from django.db import OperationalError, connection
+from django.db import OperationalError
 from django.http import Http404
 from rest_framework.exceptions import APIException, NotFound, ValidationError as RestValidationError
 from rest_framework.response import Response
@@ -29,11 +29,11 @@ class Declined(Exception):
     pass
 
 
-def view(errors, rendered, mode=None):
+def view(errors, rendered, **policy):
     """A view that raises ``errors``, one at each attempt, and has them rendered with the status ``rendered``."""
 
     class Charge(IdempotencyMixin, APIView):
-        idempotency_policy = IdempotencyPolicy(mode=mode)
+        idempotency_policy = IdempotencyPolicy(**policy)
 
         def get_exception_handler(self):
             return lambda error, context: Response({"code": type(error).__name__}, status=rendered)
@@ -63,9 +63,28 @@ def busy():
     ids=["not found, in an envelope", "any error, in an envelope", "a model's validation", "busy"],
 )
 def test_an_error_that_can_pass_leaves_the_key_free(site, error, rendered):
-    site.add(view([error], rendered))
+    site.add(view([error], rendered, rollback_on_exception=True))
     assert site.send().status_code == rendered
     assert (rows(), records()) == (0, 0)
+    assert site.send().json() == {"code": "paid"}
+
+
+@pytest.mark.parametrize(
+    ("error", "rendered"),
+    [(Http404(), 200), (ValidationError("no"), 422), (busy(), 409)],
+    ids=["not found, in an envelope", "a model's validation", "busy"],
+)
+def test_a_refusal_that_can_pass_keeps_its_writes_and_can_be_corrected(site, error, rendered):
+    site.add(view([error], rendered))
+    first = site.send()
+    assert_replays(site.send(), first)
+    assert (first.status_code, rows()) == (rendered, 1)
+    assert site.send(body={"corrected": True}).json() == {"code": "paid"}
+
+
+def test_a_crash_in_an_envelope_is_rolled_back_and_leaves_the_key_free(site):
+    site.add(view([ConnectionError()], 200))
+    assert (site.send().json(), rows(), records()) == ({"code": "ConnectionError"}, 0, 0)
     assert site.send().json() == {"code": "paid"}
 
 
@@ -98,7 +117,7 @@ class Unprocessable(RestValidationError):
 
 @pytest.mark.parametrize("error", [Unprocessable, type("ValidationError", (ValueError,), {})], ids=["own", "pydantic"])
 def test_any_validation_error_with_status_422_leaves_the_key_free(site, error):
-    site.add(view([error()], 422))
+    site.add(view([error()], 422, rollback_on_exception=True))
     assert [site.send().status_code, site.send().status_code] == [422, 201]
 
 
@@ -115,9 +134,14 @@ def test_a_conflict_that_says_when_to_come_again_leaves_the_key_free(site):
     assert_replays(site.send(), created)
 
 
-def test_a_decline_is_recorded_and_undone_on_every_database(site, other, in_atomic_requests, mode):
+@pytest.mark.parametrize(("rolls_back", "kept"), [(False, 2), (True, 0)], ids=["kept", "undone"])
+def test_a_decline_is_recorded_and_ends_alike_on_every_database(
+    site, other, in_atomic_requests, mode, rolls_back, kept
+):
+    """This exception handler does not call ``set_rollback()``, so ATOMIC_REQUESTS commits."""
+
     class Pay(IdempotencyMixin, APIView):
-        idempotency_policy = IdempotencyPolicy(mode=mode)
+        idempotency_policy = IdempotencyPolicy(mode=mode, rollback_on_exception=rolls_back)
 
         def get_exception_handler(self):
             return lambda error, context: Response({}, status=402)
@@ -131,14 +155,11 @@ def test_a_decline_is_recorded_and_undone_on_every_database(site, other, in_atom
     in_atomic_requests(alias=other)
     site.add(Pay.as_view())
     first = site.send()
-    assert (first.status_code, rows()) == (402, 0)
+    assert (first.status_code, rows()) == (402, kept)
     assert_replays(site.send(), first)
 
 
 def test_an_exception_handler_that_makes_up_for_the_error_keeps_what_it_wrote(site, mode):
-    if connection.vendor != "postgresql":
-        pytest.skip("no other database can tell whether something was written")
-
     class Upsert(IdempotencyMixin, APIView):
         idempotency_policy = IdempotencyPolicy(mode=mode)
 
@@ -156,4 +177,4 @@ def test_an_exception_handler_that_makes_up_for_the_error_keeps_what_it_wrote(si
 
 def test_the_exception_handler_gets_the_refusal_of_a_function_as_it_was(site):
     site.add(view([KeyReused()], 409))
-    assert (site.send().json(), rows()) == ({"code": "KeyReused"}, 0)
+    assert (site.send().json(), rows()) == ({"code": "KeyReused"}, 1)

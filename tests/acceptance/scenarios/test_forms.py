@@ -45,7 +45,9 @@ def page(request, form, status=200, **context):
 
 
 @pytest.mark.parametrize("status", [200, 422])
-def test_a_form_that_is_shown_again_with_errors_leaves_the_key_free(site, mode, status):
+def test_a_form_that_is_shown_again_with_errors_can_be_corrected_under_its_key(site, mode, status):
+    kept = int(status == 422)
+
     def order(request):
         form = Order(request.POST)
         if form.is_valid() or status == 422:
@@ -54,11 +56,11 @@ def test_a_form_that_is_shown_again_with_errors_leaves_the_key_free(site, mode, 
 
     site.add(idempotent_view(mode=mode, endpoint="order")(order))
     assert site.send(body=b"amount=ten", content_type=FORM).status_code == status
-    assert (rows(), records()) == (0, 0)
+    assert (rows(), records()) == (kept, kept)
     first = site.send(body=b"amount=10", content_type=FORM)
     assert first.status_code == 200
     assert_replays(site.send(body=b"amount=10", content_type=FORM), first)
-    assert rows() == 1
+    assert (rows(), records()) == (kept + 1, 1)
 
 
 @pytest.mark.wide

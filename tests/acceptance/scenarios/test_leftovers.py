@@ -73,7 +73,8 @@ def test_an_iterator_of_a_block_that_the_view_has_rolled_back_breaks_no_transact
 
 
 @postgres_only
-def test_an_iterator_that_is_closed_while_an_exception_handler_runs_breaks_no_transaction(site):
+@pytest.mark.parametrize(("rolls_back", "kept"), [(False, 1), (True, 0)], ids=["kept", "undone"])
+def test_an_iterator_that_is_closed_while_an_exception_handler_runs_breaks_no_transaction(site, rolls_back, kept):
     unread = []
 
     def handle(call):
@@ -86,10 +87,10 @@ def test_an_iterator_that_is_closed_while_an_exception_handler_runs_breaks_no_tr
         unread.pop().close()  # as the garbage collector does
         return Response({"transfers": Transfer.objects.count()}, status=402)
 
-    site.add(viewset(handle, {}, handle_exception=handle_exception))
+    site.add(viewset(handle, {"rollback_on_exception": rolls_back}, handle_exception=handle_exception))
     response = site.send()
     assert response.status_code == 402
-    assert response.json() == {"transfers": 0}
+    assert (response.json(), rows()) == ({"transfers": kept}, kept)
 
 
 @postgres_only

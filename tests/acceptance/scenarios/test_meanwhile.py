@@ -15,7 +15,7 @@ from tests.support.timing.crowds import Crowd
 from tests.support.timing.leases import let_leases_lapse
 
 from .site import Handling, assert_replays, effect, problem, records, rows
-from .table import answers, api_exception
+from .table import answers, api_exception, refuses_unwritten
 from .ways import Reply, viewset
 
 pytestmark = [
@@ -119,8 +119,12 @@ class TestALapsedLease:
         assert_replays(site.send(), second)
         assert (handler.entered, rows(), records("sealed"), records()) == (2, 1, 1, 1)
 
-    @pytest.mark.parametrize("late", [answers(400), lambda call: 1 / 0], ids=["400", "500"])
-    def test_a_first_owner_that_fails_late_takes_nothing_away(self, site, beside, late):
+    @pytest.mark.parametrize(
+        ("late", "status"),
+        [(refuses_unwritten(400), 400), (answers(400), 409), (lambda call: 1 / 0, 500)],
+        ids=["400", "400 after a write", "500"],
+    )
+    def test_a_first_owner_that_fails_late_takes_nothing_away(self, site, beside, late, status):
         heard = []
 
         def stalls(call):
@@ -129,7 +133,7 @@ class TestALapsedLease:
             return late(call)
 
         site.add(viewset(Handling(stalls, answers()), {"mode": IdempotencyMode.LEASED}))
-        assert site.send().status_code in (400, 500)
+        assert site.send().status_code == status
         assert heard[0].status_code == 201
         assert_replays(site.send(), heard[0])
         assert (rows(), records("sealed"), records()) == (1, 1, 1)

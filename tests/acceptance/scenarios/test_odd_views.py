@@ -184,8 +184,9 @@ class TestMethods:
         assert_replays(site.send(), first)
         assert rows() == 1
 
-    def test_a_dispatch_that_tries_again(self, site, mode):
-        """Under one claim, with nothing left of the first try."""
+    @pytest.mark.parametrize(("rolls_back", "kept"), [(False, 2), (True, 1)], ids=["kept", "undone"])
+    def test_a_dispatch_that_tries_again(self, site, mode, rolls_back, kept):
+        """Under one claim. The row of the first try stays as it does without a key, unless the policy undoes it."""
 
         class TryAgain:
             def dispatch(self, request, *args, **kwargs):
@@ -195,14 +196,14 @@ class TestMethods:
                     return super().dispatch(request, *args, **kwargs)
 
         class Things(IdempotencyMixin, TryAgain, APIView):
-            idempotency_policy = IdempotencyPolicy(mode=mode)
+            idempotency_policy = IdempotencyPolicy(mode=mode, rollback_on_exception=rolls_back)
             post = staticmethod(Handling(raises(ConnectionError), lambda call: Response({"n": effect().memo}, 201)))
 
         site.add(Things.as_view())
         first = site.send()
         assert first.status_code == 201
         assert_replays(site.send(), first)
-        assert (rows(), records()) == (1, 1)
+        assert (rows(), records()) == (kept, 1)
 
     def test_an_asynchronous_view_is_refused_when_it_is_made(self):
         async def handler(self, request):

@@ -485,7 +485,8 @@ def test_a_handler_in_another_thread_is_refused_unless_the_mixin_runs_there_too(
 
 
 @pytest.mark.wide
-def test_a_refusal_after_a_preview_undoes_its_writes(site):
+@pytest.mark.parametrize(("rolls_back", "kept"), [(False, 1), (True, 0)], ids=["kept", "undone"])
+def test_a_refusal_after_a_preview_keeps_its_writes_unless_the_policy_undoes_them(site, rolls_back, kept):
     class WithPreview(APIView):
         def dispatch(self, request):
             super().dispatch(request, is_preview=True)
@@ -497,7 +498,8 @@ def test_a_refusal_after_a_preview_undoes_its_writes(site):
             effect()
             raise api_exception(402)
 
-    site.add(type("Charges", (IdempotencyMixin, WithPreview), {}).as_view())
+    policy = IdempotencyPolicy(rollback_on_exception=rolls_back)
+    site.add(type("Charges", (IdempotencyMixin, WithPreview), {"idempotency_policy": policy}).as_view())
     first = site.send()
     assert_replays(site.send(), first)
-    assert (first.status_code, rows()) == (402, 0)
+    assert (first.status_code, rows()) == (402, kept)

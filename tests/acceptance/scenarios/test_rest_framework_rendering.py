@@ -150,7 +150,7 @@ class TestEnvelopes:
         handle, policy = ((lambda call: pay()), {"mode": IdempotencyMode.PHASED}) if in_phase else (refuse, {})
         site.add(viewset(handle, policy, handle_exception=handle_exception))
         response = site.send()
-        assert (response.status_code, rows()) == (402, 0)
+        assert (response.status_code, rows()) == (402, 0 if in_phase else 1)
         assert response.json() == {"missing": 7}
 
     def test_of_errors_that_are_sent_with_status_200(self, site):

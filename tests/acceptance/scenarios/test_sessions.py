@@ -28,7 +28,7 @@ from django_idempotency.transactions.connecting import own_connection
 from tests.support.databases.lock_timeouts import count_lock_timeouts
 
 from .site import BODY, Handling, assert_replays, effect, problem, records, rows
-from .table import answers, api_exception, raises
+from .table import RELEASING, answers, api_exception, raises
 from .transaction_helpers import postgres_only
 from .ways import Reply, function, viewset
 
@@ -239,7 +239,7 @@ class TestSessions:
                 call.django_request.session.create()
             return Reply(status)
 
-        site.add(function(Handling(lock_out), {}))
+        site.add(function(Handling(lock_out), {"outcomes": RELEASING}))
         stolen = site.client("ann").session.session_key
         assert site.send().status_code == status
         assert (rows(), records(), SessionStore().exists(stolen)) == (0, 0, False)
@@ -254,7 +254,7 @@ class TestSessions:
             call.django_request.session.cycle_key()
             return Reply(401)
 
-        site.add(function(Handling(log_in_halfway), {}))
+        site.add(function(Handling(log_in_halfway), {"outcomes": RELEASING}))
         assert site.send().status_code == 401
         assert (rows(), site.client("ann").session["factors"]) == (0, 1)
 

@@ -19,7 +19,7 @@ from django_idempotency.http import idempotent_view
 from example_project.payments.models import Transfer
 
 from .site import Handling, assert_replays, effect, problem, records, rows
-from .table import answers, api_exception
+from .table import RELEASING, answers, api_exception
 from .transaction_helpers import postgres_only, tells_blocks
 from .ways import Reply, viewset
 
@@ -60,10 +60,21 @@ class TestSeveralDatabases:
         site.add(reading)
         assert (site.send().status_code, rows()) == (201, 2)
 
+    def test_all_of_them_keep_the_writes_of_a_returned_refusal(self, site, in_atomic_requests, other, mode):
+        in_atomic_requests(True, "default")
+        in_atomic_requests(True, "other")
+        site.add(viewset(Handling(self.both(400), self.both(201)), {"mode": mode}))
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (first.status_code, rows()) == (400, 2)
+        assert (site.send(body={"corrected": True}).status_code, rows()) == (201, 4)
+
     def test_all_of_them_roll_back(self, site, in_atomic_requests, other, mode):
         in_atomic_requests(True, "default")
         in_atomic_requests(True, "other")
-        site.add(viewset(Handling(self.both(400), self.both(500), self.both(201)), {"mode": mode}))
+        site.add(
+            viewset(Handling(self.both(400), self.both(500), self.both(201)), {"mode": mode, "outcomes": RELEASING})
+        )
         assert [site.send().status_code for _ in range(2)] == [400, 500]
         assert rows() == 0
         assert site.send().status_code == 201
@@ -86,7 +97,7 @@ class TestSeveralDatabases:
         monkeypatch.undo()
 
     @pytest.mark.parametrize("is_key_lost", [False, True])
-    def test_the_writes_of_an_exception_handler_are_undone_if_a_database_has_gone_away(
+    def test_the_writes_of_an_exception_handler_stay_unless_the_database_of_the_key_has_gone_away(
         self, site, in_atomic_requests, other, mode, is_key_lost, monkeypatch
     ):
         lost, left = ("default", other) if is_key_lost else (other, "default")
@@ -107,7 +118,7 @@ class TestSeveralDatabases:
         site.add(Charge.as_view())
         status = site.send().status_code
         monkeypatch.undo()
-        assert (status, rows()) == (503 if is_key_lost else 400, 0)
+        assert (status, rows()) == ((503, 0) if is_key_lost else (400, 1))
 
     @pytest.mark.wide
     def test_a_wrapper_that_refuses_each_statement_leaves_no_transaction_open(self, site, in_atomic_requests, other):

@@ -44,14 +44,22 @@ class InsideATestCase(TestCase):
     def send(self, to, key="k", **body):
         return self.client.post(to, body, content_type="application/json", headers={KEY: key})
 
-    def test_a_refusal_takes_the_views_writes_and_nothing_of_the_tests(self):
-        routes = Routes(answers(400))
+    def test_a_server_error_takes_the_views_writes_and_nothing_of_the_tests(self):
+        routes = Routes(answers(503))
         with override_settings(ROOT_URLCONF=routes):
             for to in routes:
                 effect("of the test")
                 before = rows()
-                assert self.send(to).status_code == 400
+                assert self.send(to).status_code == 503
                 assert (rows(), records()) == (before, 0)
+
+    def test_a_refusal_is_recorded_with_the_views_writes(self):
+        routes = Routes(answers(400))
+        with override_settings(ROOT_URLCONF=routes):
+            for number, to in enumerate(routes, 1):
+                before = rows()
+                assert [self.send(to).status_code for _ in range(2)] == [400, 400]
+                assert (rows(), records()) == (before + 1, number)
 
     def test_settings_of_the_session_are_as_they_were(self):
         if connection.vendor != "postgresql":

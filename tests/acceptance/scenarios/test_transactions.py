@@ -103,7 +103,7 @@ class TestUndoing:
             return exception_handler(error, context)
 
         settings.REST_FRAMEWORK = {**settings.REST_FRAMEWORK, "EXCEPTION_HANDLER": handler}
-        site.add(viewset(Handling(raises(lambda: api_exception(402))), {"mode": mode}))
+        site.add(viewset(Handling(raises(lambda: api_exception(402))), {"mode": mode, "rollback_on_exception": True}))
         first = site.send()
         assert_replays(site.send(), first)
         assert [each.memo for each in Transfer.objects.all()] == ["audit"]
@@ -164,7 +164,7 @@ class TestUndoing:
             return response
 
         settings.REST_FRAMEWORK = {**settings.REST_FRAMEWORK, "EXCEPTION_HANDLER": handler}
-        site.add(viewset(Handling(raises(lambda: ValidationError("no")), answers()), {}))
+        site.add(viewset(Handling(raises(lambda: ValidationError("no")), answers()), {"rollback_on_exception": True}))
         assert site.send().status_code == 409
         assert (rows(), records()) == (0, 0)
         assert site.send(body={"corrected": True}).status_code == 201
@@ -178,7 +178,8 @@ class TestUndoing:
         site.add(viewset(handler, {"outcomes": rules}))
         first = site.send()
         assert_replays(site.send(), first)
-        assert (rows(), handler.entered) == (0, 1)
+        assert site.send(body={"corrected": True}).status_code == 422
+        assert (rows(), handler.entered) == (1, 1)
 
     def test_a_policy_can_release_what_is_usually_recorded(self, site):
         rules = OutcomeRules(by_status={402: "release"})
@@ -452,10 +453,11 @@ class TestLockedRow:
         assert site.send().status_code == 409
         assert site.send().status_code == 201
 
-    def test_what_the_view_has_written_is_undone(self, site, mode):
+    def test_what_the_view_has_written_stays_and_is_not_written_again(self, site, mode):
         site.add(viewset(Handling(self.write_and_return_refusal), {"mode": mode}))
-        assert site.send().status_code == 409
-        assert (rows(), records()) == (0, 0)
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (first.status_code, rows(), records()) == (409, 1, 1)
 
 
 def test_authentication_is_looked_at_outside_of_the_claim(site):

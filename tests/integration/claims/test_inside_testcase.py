@@ -120,7 +120,7 @@ class InsideTestCase(TestCase):
             begin(mode, mode.value).finish(HandlerResult(201, lambda: CREATED))
             begin(mode, f"{mode.value} again").finish(HandlerResult(400, lambda: CREATED))
             execution = begin(mode, f"{mode.value} raised")
-            execution.undo()
+            execution._undo()
             execution.finish(HandlerResult(402, lambda: CREATED))
             assert (len(connection.savepoint_ids), len(connection.atomic_blocks)) == depth
         assert connections["default"].in_atomic_block

@@ -345,7 +345,7 @@ def test_nothing_travels_through_a_wrapper_of_the_projects(shared_lab, settings)
     alias = shared_lab.session()
     with connections[alias].execute_wrapper(tells_the_database_who_asks), owned_key(settings, alias) as execution:
         assert shared_lab.ask("SELECT current_setting('audit.who')", alias=alias) == "ann"
-        execution.undo()
+        execution._undo()
         execution.finish(HandlerResult(201, lambda: CREATED))
     assert records(shared_lab, alias) == 1
     assert connections[alias].savepoint_ids == []

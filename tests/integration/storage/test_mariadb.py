@@ -137,7 +137,7 @@ def test_after_a_deadlock_the_projects_exception_handler_can_use_the_database(ba
     execution = begin(alias, mode, f"handled {mode}")
     lab.do("UPDATE account SET n = 10 WHERE id = 1", alias=alias)
     deadlock(lab, alias)
-    execution.undo()
+    execution._undo()
     assert lab.ask("SELECT max(n) FROM account", alias=alias) == 0
     execution.abandon()
 

@@ -83,7 +83,7 @@ def test_a_view_that_raised_is_undone_and_its_answer_recorded(file, begin, mode)
     execution = begin(alias, mode, key)
     with connections[alias].cursor() as cursor:
         cursor.execute("INSERT INTO raised_effect VALUES (1)")
-    execution.undo()
+    execution._undo()
     execution.finish(HandlerResult(402, lambda: CREATED))
     assert file.ask("SELECT count(*) FROM raised_effect", alias=alias) == 0
     assert begin(alias, mode, key).response == CREATED

@@ -16,12 +16,8 @@ from .stacks import STACKS, are_compatible, choose_projects
 
 INTENDED = [
     # attempt, shape, aspect
-    # An exception, or a response that releases the key, rolls the view's writes back.
+    # A crash rolls the view's writes back.
     ("with a key", "exception", "rolled back"),
-    ("with a key", "raised 402", "rolled back"),
-    ("with a key", "returned 400", "rolled back"),
-    # A failed login is written again after the rollback, and a sequence does not roll back.
-    ("with a key", "wrong passwords*", "ids"),
     # The scope reads the user from the session, which these pages would not do by themselves.
     ("with a key", "*page", "header Vary"),
     # A replay says that it is one, sets no cookies, and is no stream.
