@@ -519,7 +519,7 @@ OUTCOMES = [
             in_test_case=name in ("Http404", "ValidationError"),
         )
         for name, status, rest_only, make in RAISED
-        if status < 500
+        if status < 500 and make is not BadRequest  # The REST framework adds headers to its replay: test_exceptions.py
     ),
     free(
         "a raised Http404 whose writes the policy rolls back",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from django.core.exceptions import ValidationError
+from django.core.exceptions import BadRequest, ValidationError
 from django.db import OperationalError
 from django.http import Http404
 from rest_framework.exceptions import APIException, NotFound, ValidationError as RestValidationError
@@ -20,7 +20,9 @@ from django_idempotency.storage.ages import with_ages
 from django_idempotency.support.repeats import Repeats
 from example_project.payments.models import Transfer
 
-from .site import assert_replays, effect, records, rows
+from .site import REPLAYED, Handling, assert_replays, effect, records, rows
+from .table import answers, raises
+from .ways import function, viewset
 
 pytestmark = pytest.mark.usefixtures("committed")
 
@@ -82,6 +84,16 @@ def test_a_refusal_that_can_pass_keeps_its_writes_and_can_be_corrected(site, err
     assert site.send(body={"corrected": True}).json() == {"code": "paid"}
 
 
+@pytest.mark.parametrize(("way", "added"), [(function, set()), (viewset, {"Allow"})], ids=["function", "viewset"])
+def test_a_refusal_that_only_django_answers_keeps_its_writes_and_can_be_corrected(site, way, added):
+    """The REST framework lets ``BadRequest`` pass, so only the replay gets the headers that it puts on a response."""
+    site.add(way(Handling(raises(BadRequest), answers()), {}))
+    first, again = site.send(), site.send()
+    assert (first.status_code, again.status_code, again.content, rows()) == (400, 400, first.content, 1)
+    assert {*again.headers} - {*first.headers} == {REPLAYED, *added}
+    assert (site.send(body={"corrected": True}).status_code, rows(), records()) == (201, 2, 1)
+
+
 def test_a_crash_in_an_envelope_is_rolled_back_and_leaves_the_key_free(site):
     site.add(view([ConnectionError()], 200))
     assert (site.send().json(), rows(), records()) == ({"code": "ConnectionError"}, 0, 0)
@@ -122,11 +134,11 @@ def test_any_validation_error_with_status_422_leaves_the_key_free(site, error):
 
 
 def test_a_conflict_that_says_when_to_come_again_leaves_the_key_free(site):
-    answers = [Response({}, status=409, headers={"Retry-After": "1"}), Response({}, status=201)]
+    responses = [Response({}, status=409, headers={"Retry-After": "1"}), Response({}, status=201)]
 
     class Charge(IdempotencyMixin, APIView):
         def post(self, request):
-            return answers.pop(0)
+            return responses.pop(0)
 
     site.add(Charge.as_view())
     conflict, created = site.send(), site.send()
