@@ -26,7 +26,7 @@ from ..transactions.errors import error_class
 from ..transactions.held_work import held_work
 from . import staged_tasks
 from .errors import MayBeSent
-from .queues.base import CELERY_HELD, CELERY_TAKEN
+from .queues import CELERY_HELD, CELERY_TAKEN
 from .sending import BATCH_SECONDS, Patience, send_committed
 from .sending_once import send_unstored
 from .stored_messages import encode_message

@@ -19,7 +19,7 @@ from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .errors import BrokerUnreachable, MayBeSent, describe_failure
-from .queues.base import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, Producers
+from .queues import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, Producers
 from .threads import send_within, try_to_send
 
 logger = logging.getLogger("django_idempotency")

@@ -22,7 +22,17 @@ from .base import (
 )
 
 # Pickles of earlier releases look for the error here.
-__all__ = ["BrokerUnreachable", "HeldMessage", "Message", "Producers", "UnbuiltMessage", "pack", "unpack"]
+__all__ = [
+    "CELERY_HELD",
+    "CELERY_TAKEN",
+    "BrokerUnreachable",
+    "HeldMessage",
+    "Message",
+    "Producers",
+    "UnbuiltMessage",
+    "pack",
+    "unpack",
+]
 
 
 def pack(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any], staged_id: str) -> tuple[str, str, bytes]:

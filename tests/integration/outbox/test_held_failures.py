@@ -1,7 +1,9 @@
 """A held task, when the sender dies or the broker fails: a plain one is never sent twice, and none is lost unseen."""
 
 import socket
+from dataclasses import replace
 from datetime import timedelta
+from threading import Event
 from unittest.mock import patch
 from uuid import uuid4
 
@@ -17,8 +19,10 @@ from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
 from django_idempotency.outbox import sending
 from django_idempotency.outbox.sending import send_due
+from django_idempotency.outbox.sending_once import send_once
 from django_idempotency.outbox.stored_messages import read_message
 from tests.support.payments.card_payments import let_time_pass
+from tests.support.timing.waiting import eventually
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -156,3 +160,39 @@ def test_a_task_that_cannot_be_stored_fails_its_request_and_frees_the_key(shop, 
     assert (shop.sent, Group.objects.count()) == ([], 0)
     assert "grant the rights on idempotency_staged_task" in caplog.text
     assert (post().status_code, shop.sent) == (201, ["a"])
+
+
+def test_a_confirmation_that_comes_after_the_response_leaves_nothing_in_doubt(shop):
+    post_and_fail(shop, "before_hooks")
+    row, may_send = StagedTask.objects.get(), Event()
+    message = read_message(row)
+    slow = replace(message, connect=lambda _: None, send=lambda producers: may_send.wait() and message.send(producers))
+    error = send_once("default", row, slow, 0.5)
+    may_send.set()
+    assert error is not None
+    eventually(lambda: not StagedTask.objects.exists(), "the sending thread deletes the row")
+    assert shop.sent == ["a"]
+
+
+def test_the_task_of_an_except_block_is_listed_if_its_process_is_interrupted_at_the_commit(shop):
+    def interrupt_seal(execute, sql, params, many, context):
+        if "staged_task" in str(sql):
+            stored.set()
+        elif stored.is_set() and not interrupted.is_set():
+            interrupted.set()
+            raise KeyboardInterrupt
+        return execute(sql, params, many, context)
+
+    def act():
+        shop.write()
+        try:
+            {}["missing"]
+        except LookupError:
+            shop.notify.delay("alert")
+
+    stored, interrupted = Event(), Event()
+    with connection.execute_wrapper(interrupt_seal), pytest.raises(KeyboardInterrupt):
+        shop.post(act)
+    sweep()
+    assert (shop.sent, Group.objects.count()) == ([], 0)
+    assert StagedTask.objects.get().last_error.startswith("It may have been sent")
