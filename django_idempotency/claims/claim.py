@@ -170,7 +170,7 @@ class Claim:
         """The claim of the view or the function that has called this one."""
         self.health = TransactionHealth()
         self.guards = ConnectionGuards(self.connection, transactions, row.scope)
-        self._handled_by_caller = sys.exc_info()[1]
+        self.handled_by_caller = sys.exc_info()[1]
 
     # Each mode defines these.
 
@@ -263,7 +263,7 @@ class Claim:
                 return any(block.has_inner() for block in blocks)
             return self._was_left_open or bool(db.find_blocks(self.connection)) or is_busy(self.connection)
 
-        close_generators(error, self._handled_by_caller, is_open)
+        close_generators(error, self.handled_by_caller, is_open)
         self._was_left_open = phase_block is not None and is_open()
 
     def prepare_handler(self, arrival: RequestOutcome) -> None:

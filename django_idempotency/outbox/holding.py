@@ -92,7 +92,7 @@ def _must_wait(claims: list[Claim]) -> bool:
 def _is_in_except_block(claim: Claim) -> bool:
     """A block around the whole function or phase does not count. That of a compensation is run again if it fails."""
     error = sys.exc_info()[1]
-    around = (claim._handled_by_caller, getattr(claim, "handled_before_phase", None))  # noqa: SLF001
+    around = (claim.handled_by_caller, getattr(claim, "handled_before_phase", None))
     return error is not None and all(error is not each for each in around)
 
 

@@ -15,6 +15,7 @@ from ..core.errors import StoreUnavailable
 from ..internals.django import db
 from .blocks import Block, refuse_outer_block
 from .errors import is_temporary
+from .held_work import store_held_work
 from .on_commit import isolate_hooks
 from .state import mark_beginning, require_commit
 
@@ -81,6 +82,7 @@ class RequestTransactions:
 
     def isolate_hooks(self) -> dict[str, list[Any]]:
         """Keep a failing ``on_commit`` hook from cancelling the others. Return the hooks of each alias that commits."""
+        store_held_work(self)  # The hook of a held task must even survive a crash.
         return {alias: isolate_hooks(block.connection) for alias, block in self.blocks.items() if block.outermost}
 
     def commit(self, last: str | None = None) -> None:

@@ -91,7 +91,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert (
         "pin:POST\n    warned: With a key, its 403 undoes its on_commit hooks and the writes to auth_group" in listing
     )
-    assert re.findall(r"The task (\S+) is queued before", listing) == ["celery.chain", "rehearsed.urls.notify"]
+    assert " is queued before " not in listing
     assert "With a key, its 502 undoes the writes to auth_group" in listing
     assert listing.count(" undoes ") == 3
     assert "f00dfeed" not in listing
