@@ -69,6 +69,9 @@ class Facts:
     raised: bool
     """An exception handler made the response from an exception of the view."""
 
+    is_made_up_for: bool = False
+    """The exception handler has written and answered with a success, as when it creates a missing row."""
+
     may_have_saved: bool
     """The response is a page with form errors, which may also tell the user that something was saved."""
 
@@ -144,6 +147,8 @@ def _decide_by_writes(facts: Facts) -> Action:
     """Release the key, unless the retry would then repeat a write that stays."""
     if facts.cannot_commit or (facts.is_error and not facts.keeps_writes):
         return Action.RELEASE
+    if facts.is_made_up_for:
+        return Action.SEAL
     written = facts.find_writes()
     if written is Written.EFFECT:
         # A response that is no error may report what the view has written, so nothing is left to correct.

@@ -234,10 +234,14 @@ class TransactionalClaim(Claim):
             self._undo(error)
 
     def keeps_writes_after(self, error: BaseException) -> bool:
-        if self.policy.rollback_on_exception or self.transactions.is_request_atomic(self.store.alias):
-            return False
         self.close_generators(error)
-        return self._is_intact() and self.writes.find() is not Written.NOTHING
+        rolls_back = self.policy.rollback_on_exception or self.transactions.is_request_atomic(self.store.alias)
+        if not rolls_back and self._is_intact():
+            return self.writes.find() is not Written.NOTHING
+        if not self.writes.outlast_rollback():
+            return False
+        self._undo(error)
+        return True
 
     def _is_intact(self) -> bool:
         return not self.transactions.find_broken() and self._find_faulty_alias() is None
@@ -372,12 +376,15 @@ class TransactionalClaim(Claim):
         may_have_lost_writes = self.health.had_operational_error and self.writes.has_failed_query
         keeps_writes = result.is_refusal and not ruling.forces_release and not may_have_lost_writes
         is_released_anyway = result.status >= 400 and ruling.decision is Decision.RELEASE
-        if result.exception is not None and not (keeps_writes or is_released_anyway or self._has_undone_writes):
+        is_raised = result.exception is not None
+        is_made_up_for = is_raised and result.status < 400 and self.writes.follow_handler()
+        if is_raised and not (keeps_writes or is_made_up_for or is_released_anyway or self._has_undone_writes):
             self._undo()
         return Facts(
             rule=ruling.decision,
             status=result.status,
-            raised=result.exception is not None,
+            raised=is_raised,
+            is_made_up_for=is_made_up_for,
             may_have_saved=result.may_have_saved,
             keeps_writes=keeps_writes,
             health=self.health,

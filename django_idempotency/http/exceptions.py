@@ -33,7 +33,7 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
         response = handlers.respond_to_exception(request, error)
     if response is not None and is_refusal(response.status_code, error):
         for connection in used:
-            if claim.transactions.is_request_atomic(connection.alias):
+            if connection is not claim.connection and claim.transactions.is_request_atomic(connection.alias):
                 connection.set_rollback(True)  # The exception would have left its block.
         return response
     # Django calls the middleware after the rollback. It must run again only if that undoes its log of the crash.

@@ -80,7 +80,7 @@ class _Log:
         for statement in parts:
             if savepoint := statements.read_savepoint(statement):
                 self._follow(savepoint)
-            elif not self.changes.has_effect:
+            elif not (self.changes.has_effect and by_handler):
                 has_no_row = rowcount == 0 and len(parts) == 1 and statements.is_plain_write(statement)
                 if not has_no_row:
                     self._note(statement, by_handler)
@@ -233,14 +233,22 @@ class Writes(db.TransparentWrapper):
 
     def find(self) -> Written:
         """Return what would stay after a COMMIT. This may send a query."""
+        if self.outlast_rollback():
+            return Written.EFFECT
+        found = [self._find_in(each) for each in self._find_intact()]
+        return max(found, key=lambda each: each.value, default=Written.NOTHING)
+
+    def outlast_rollback(self) -> bool:
+        """Return whether the handler has had an effect outside the transactions."""
         self._read()
-        found = {Written.EFFECT if self._has_other_effect else Written.NOTHING}
-        for connection, log in self._logs.items():
-            if connection not in self._transactions and (log.changes.has_effect or log.has_called_routine()):
-                return Written.EFFECT
-        for transaction in self._find_intact():
-            found.add(self._find_in(transaction))
-        return max(found, key=lambda each: each.value)
+        outside = [log for connection, log in self._logs.items() if connection not in self._transactions]
+        return self._has_other_effect or any(log.changes.has_effect or log.has_called_routine() for log in outside)
+
+    def follow_handler(self) -> bool:
+        """Return whether a table of the project has been written to after the handler."""
+        self._read()
+        tables = [table for log in self._logs.values() for table in log.changes.incidental_tables]
+        return not all(map(statements.is_bookkeeping, tables))
 
     def _find_in(self, transaction: _Transaction) -> Written:
         log = self._log_of(transaction.connection)

@@ -236,6 +236,12 @@ class TestRaisedRefusals:
         assert [site.send(key).status_code for key in (None, "key", "key")] == [400] * 3
         assert rows() == 2
 
+    def test_an_exception_handler_that_makes_up_for_a_crash_keeps_its_write(self, site, settings, mode):
+        rest_settings(settings, EXCEPTION_HANDLER=lambda exc, context: Response(str(effect().pk), status=201))
+        site.add(viewset(Handling(lambda call: Group.objects.get()), {"mode": mode}))
+        assert_retry_is_replayed(site)
+        assert rows() == 1
+
     def test_atomic_on_the_handler_brings_the_rollback_back_and_a_402_stays_recorded(self, site, mode):
         class Debits(IdempotencyMixin, APIView):
             @transaction.atomic
