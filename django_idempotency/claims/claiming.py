@@ -33,8 +33,7 @@ from ..core.errors import (
     without_arguments,
 )
 from ..core.fingerprint import (
-    KEYED_SCHEME,
-    SCHEME,
+    KEYED_SCHEMES,
     SCHEME_OF_FORMAT_1,
     SCHEME_OF_TOMBSTONES,
     Content,
@@ -42,6 +41,7 @@ from ..core.fingerprint import (
     JsonBody,
     MultipartBody,
     OpaqueBody,
+    choose_scheme,
     fingerprint,
 )
 from ..core.headers import PACKED, PACKED_BY
@@ -183,7 +183,7 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         scope=request.scope,
         key=request.key,
         fingerprint=fingerprint(request.content, policy.fingerprint),
-        fingerprint_scheme=SCHEME,
+        fingerprint_scheme=choose_scheme(request.content, policy.fingerprint),
         owner_token=uuid4(),
         mode=policy.mode,
         lease=policy.lease.total_seconds(),
@@ -192,7 +192,8 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         retention=policy.retention.total_seconds(),
     )
     if keys := current().ENCRYPTION_KEYS:
-        row.fingerprint, row.fingerprint_scheme = keys[0].key_fingerprint(row.fingerprint), KEYED_SCHEME
+        row.fingerprint = keys[0].key_fingerprint(row.fingerprint)
+        row.fingerprint_scheme = KEYED_SCHEMES[row.fingerprint_scheme]
     return row
 
 
@@ -452,7 +453,8 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
         raise StoreUnavailable(f"{record.id} belongs to another scope and key")
     if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
         return
-    if scheme in (SCHEME, KEYED_SCHEME):
+    is_keyed = scheme in KEYED_SCHEMES.values()
+    if is_keyed or scheme in KEYED_SCHEMES:
         digest = partial(fingerprint, rules=attempt.policy.fingerprint)
     elif scheme == SCHEME_OF_FORMAT_1:
         from ..compat.records.fingerprints import fingerprint_of_format_1
@@ -461,7 +463,7 @@ def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -
     else:
         raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
     digests = map(digest, _contents_of(request))
-    if scheme == KEYED_SCHEME:
+    if is_keyed:
         digests = map(require_key(record.fingerprint).key_fingerprint, digests)
     if record.fingerprint not in digests:
         exact_part = _name_exact_part(request, attempt.policy.fingerprint)

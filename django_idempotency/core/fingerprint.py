@@ -30,8 +30,6 @@ such a body, and would answer its retry with 422. It answers with 503 instead, b
 KEYED_SCHEMES = {SCHEME: 101, SCHEME_OF_LARGE_BODIES: 102}
 """The number that a fingerprint of each scheme has after ``EncryptionKey.key_fingerprint``."""
 
-KEYED_SCHEME = KEYED_SCHEMES[SCHEME]
-
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
 """Migration 0002 marks with these what it has converted. ``compat/records`` has the rules of such records."""
 

@@ -102,7 +102,7 @@ def _guard(view: Callable[..., Any], named: Any, policy: IdempotencyPolicy) -> A
 class _DjangoAdapter(FrameworkAdapter):
     def call(self, view: Callable[..., Any], name: str, policy: IdempotencyPolicy) -> HttpResponseBase:
         plan = plan_for(policy, name, self.request.method or "")
-        replayed = self.enter(plan) if plan else None
+        replayed = self.enter(plan) if plan and plan.applies_to(self.request) else None
         if replayed is not None:
             return replayed
         try:

@@ -12,7 +12,7 @@ from django.conf import settings
 
 from ..core.causes import read_reason
 from ..core.errors import StoreUnavailable
-from ..core.fingerprint import KEYED_SCHEME
+from ..core.fingerprint import KEYED_SCHEMES
 from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
 from ..internals.django.db_savepoints import SentSavepoint
@@ -279,7 +279,7 @@ def record_from(columns: Mapping[str, Any], lease_left: float | None, age: float
 
 
 def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
-    if columns["fingerprint_scheme"] == KEYED_SCHEME:
+    if columns["fingerprint_scheme"] in KEYED_SCHEMES.values():
         require_key(bytes(columns["fingerprint"]))  # Even if nothing is encrypted yet: no take-over, and no release.
     response = None
     if columns["state"] == State.SEALED.value:

@@ -28,7 +28,7 @@ EXPECTED = {
     "Orders:counted:POST": "not tried: its test counts or logs queries, and a key would add some",
     "Orders:invalid:POST": "not tried: no request succeeded",
     "form:POST": "not tried: it does not read its key from the Idempotency-Key header",
-    "Orders:destroy:DELETE": "ran twice: 201, then 201; DELETE is not in METHODS",
+    "Orders:destroy:DELETE": "replayed",
     "unprotected:POST": "ran twice: 200, then 200; it is not protected",
     "visit:POST": "ran twice: 200, then 200; it is not protected",
     "Orders:durable:POST": "failed: RuntimeError with a key",
@@ -86,7 +86,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 6 replayed, 7 not tried, 3 ran twice, " in listing
+    assert "Endpoints: 7 replayed, 7 not tried, 2 ran twice, " in listing
     assert "Orders:token:POST\n    warned: " in listing
     assert (
         "pin:POST\n    warned: With a key, its 403 undoes its on_commit hooks and the writes to auth_group" in listing
