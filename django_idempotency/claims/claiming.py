@@ -65,7 +65,6 @@ from ..transactions.state import is_used
 from . import corrections
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
-from .early_tasks import watch_celery
 from .hooks import PHASED_CLAIM, UNPACK_BY_OPERATION, load_hook
 from .leased import LeasedClaim
 
@@ -154,7 +153,6 @@ def claim_key(
             reporter.report_arrival(outcome_of(error))
         raise
     if replay is None:
-        watch_celery()
         return attempt
     attempt.guards.remove(has_failed=False)
     logger.info("%s is replayed.", row.id)

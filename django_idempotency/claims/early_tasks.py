@@ -23,8 +23,6 @@ from ..scopes import written_to
 from .celery_calls import watch_celery
 from .claim import Claim, find_current_claim
 
-__all__ = ["watch_celery", "watch_eager_tasks", "watch_queues"]
-
 _watches_eager = Event()
 
 _HUEY_APP = "huey.contrib.djhuey"

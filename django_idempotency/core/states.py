@@ -18,9 +18,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum
+from typing import TYPE_CHECKING
 from uuid import UUID
 
-from .progress import Progress
+if TYPE_CHECKING:
+    from .progress import Progress
 
 
 class State(str, Enum):

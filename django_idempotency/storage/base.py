@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timedelta, timezone
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from uuid import UUID
 
 from django.conf import settings
@@ -13,11 +13,13 @@ from django.conf import settings
 from ..core.causes import read_reason
 from ..core.errors import StoreUnavailable
 from ..core.fingerprint import KEYED_SCHEMES
-from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
 from ..internals.django.db_savepoints import SentSavepoint
 from .contents import read_progress, read_response
 from .encryption import CannotDecrypt, require_key
+
+if TYPE_CHECKING:
+    from ..core.progress import Progress
 
 logger = logging.getLogger("django_idempotency")
 
@@ -287,6 +289,8 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: floa
         response = read_response(columns["id"], columns["response_status"], headers, body)
     progress = None
     if columns["steps"] is not None:
+        from ..core.progress import Progress  # A worker without operations does not load their codec.
+
         progress = Progress.from_documents(
             columns["operation"],
             *read_progress(columns["id"], columns["operation"], columns["parameters"], columns["steps"]),

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from ..conf import current
-from ..core.progress import Progress, outline_of
 from ..core.states import RecordedResponse
 from .encryption import decrypt, encrypt
+
+if TYPE_CHECKING:
+    from ..core.progress import Progress
 
 
 def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | None]:
@@ -44,6 +46,8 @@ def write_progress(id: UUID, progress: Progress) -> tuple[Any, Any]:
     """
     if not current().ENCRYPTION_KEYS:
         return progress.parameters_document(), progress.steps_document()
+    from ..core.progress import outline_of
+
     steps = progress.steps_document()
     whole = _encrypt_json([progress.parameters_document(), steps], f"{id} progress {progress.operation}")
     return whole, [outline_of(step) for step in steps]

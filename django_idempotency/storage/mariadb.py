@@ -11,14 +11,13 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, OperationalError, connections, models, transaction
 
 from ..core.contexts import contextmanager
-from ..core.progress import Progress
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, Record, RecordedResponse, Sealing, Verdict
 from ..internals.django import db
 from ..internals.django.db_savepoints import SentSavepoint
@@ -30,6 +29,9 @@ from .base import Lease
 from .dialects import DIALECTS, Now
 from .galera import catch_up, is_node
 from .portable import PortableStore
+
+if TYPE_CHECKING:
+    from ..core.progress import Progress
 
 logger = logging.getLogger("django_idempotency")
 

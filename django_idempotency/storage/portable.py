@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta, timezone
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from django.db import IntegrityError, connections, models, transaction
@@ -17,7 +17,6 @@ from django.db.models import Case, Q, When
 from django.db.models.functions import Coalesce, Least
 
 from ..core.errors import without_arguments
-from ..core.progress import Progress
 from ..core.states import (
     ClaimAnswer,
     ClaimRow,
@@ -36,6 +35,9 @@ from .ages import NOT_SEALED
 from .base import COLUMNS, NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
 from .schema import refuse_format_1
+
+if TYPE_CHECKING:
+    from ..core.progress import Progress
 
 
 class PortableStore:

@@ -12,7 +12,7 @@ import json
 import math
 import string
 from functools import lru_cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
@@ -21,7 +21,6 @@ from django.utils.dateparse import parse_datetime
 
 from ..core.causes import write_reason
 from ..core.errors import without_arguments
-from ..core.progress import Progress
 from ..core.states import (
     ClaimAnswer,
     ClaimRow,
@@ -40,6 +39,9 @@ from .base import NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
 from .round_trips import Arguments, Extras, execute_after, may_send_commit, stopped_before_commit
 from .standbys import PRIMARY, primaries
+
+if TYPE_CHECKING:
+    from ..core.progress import Progress
 
 _TAKE_OVER = "SELECT idempotency_take_over_v1(%s, %s, %s, %s, %s, %s::smallint, %s, %s, %s)"
 _RELEASE = "DELETE FROM idempotency_key_in_flight WHERE id = %s AND owner_token = %s AND steps IS NULL"
