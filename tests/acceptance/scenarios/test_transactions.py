@@ -431,15 +431,17 @@ class TestLockedRow:
         assert site.send().status_code == 201
 
     @pytest.mark.full
-    def test_the_refusal_is_not_recorded_if_the_view_has_called_a_function_since(self, site, mode):
+    def test_the_refusal_can_be_corrected_if_the_view_has_called_a_function_since(self, site, mode):
         def handle(call):
             refusal = self.return_refusal(call)
             invoices.atomic(7)
             return refusal
 
         site.add(viewset(Handling(handle, answers()), {"mode": mode}))
-        assert site.send().status_code == 409
-        assert site.send().status_code == 201
+        first = site.send()
+        assert_replays(site.send(), first)
+        assert (first.status_code, rows()) == (409, 1)
+        assert site.send(body={"corrected": True}).status_code == 201
 
     @pytest.mark.full
     def test_a_refusal_that_another_database_has_caused_is_not_recorded(self, site, in_atomic_requests, other, mode):

@@ -146,13 +146,15 @@ def test_a_replay_is_one_statement(send):
     assert send(leased, key=key) == [CLAIM_AND_BEGIN, ["ROLLBACK"]]
 
 
-def test_a_released_key_costs_the_rollback_and_in_leased_mode_a_transaction_more(send):
+def test_a_refusal_costs_a_look_for_writes_the_rollback_and_in_leased_mode_a_transaction_more(send):
     assert send(through_mixin(IdempotencyMode.ATOMIC), query="?refuse") == [
         ["BEGIN", "limit_silence", "claim", "SAVEPOINT"],
+        ["FROM pg_locks"],
         ["ROLLBACK"],
     ]
     assert send(through_mixin(IdempotencyMode.LEASED), query="?refuse") == [
         CLAIM_AND_BEGIN,
+        ["FROM pg_locks"],
         ["ROLLBACK"],
         ["DELETE FROM idempotency_key_in_flight"],
     ]

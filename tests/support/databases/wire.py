@@ -19,6 +19,7 @@ _MESSAGE = re.compile(r"^([FB])\t\d+\t(\w+)\t?", re.MULTILINE)
 _WORD = re.compile(
     r"\bBEGIN\b|\bCOMMIT\b|\bROLLBACK TO SAVEPOINT\b|\bROLLBACK\b|\bRELEASE SAVEPOINT\b|\bSAVEPOINT\b"
     r"|idempotency_(\w+?)(?:_v\d+)?\(|DELETE FROM idempotency_key_in_flight|(?:INSERT INTO|FROM) \"(\w+)\""
+    r"|FROM pg_locks"
 )
 
 # Plain statements get the words of the functions that they stand in for.
