@@ -189,7 +189,7 @@ def test_an_exception_handler_gets_the_error_of_invalid_input_as_it_was(site):
 
 
 def test_an_exception_handler_writes_what_stays(site):
-    """It finds a clean transaction, without what the function has written."""
+    """Under ``rollback_on_exception`` it finds a clean transaction, without what the function has written."""
     api, publish = add_api(site)
 
     @api.exception_handler(LookupError)
@@ -197,7 +197,7 @@ def test_an_exception_handler_writes_what_stays(site):
         return api.create_response(request, {"row": str(effect("declined").pk)}, status=402)
 
     @api.post("/pay")
-    @idempotent(endpoint="pay")
+    @idempotent(endpoint="pay", rollback_on_exception=True)
     def pay_nothing(request):
         effect()
         raise LookupError
