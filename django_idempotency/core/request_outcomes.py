@@ -57,10 +57,10 @@ class RequestOutcome(str, Enum):
     """The request of an anonymous caller had a key and ran unprotected, because of ``allow_anonymous``."""
 
     LEFT_OUT = "left_out"
-    """The request had a key and ran unprotected, because ``protect()`` could not protect its view."""
+    """The request had a key and ran unprotected, because ``protect(strict=False)`` could not protect its view."""
 
     RELEASED = "released"
-    """The request was rolled back, and a retry with its key runs again."""
+    """Nothing was recorded, and a retry with its key runs again."""
 
     FENCED = "fenced"
     """The request had lost its lease, and was rolled back."""

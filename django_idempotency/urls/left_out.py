@@ -1,20 +1,19 @@
-"""Report the views that ``protect()`` could not protect: at start-up, and when a request with a key reaches one."""
+"""Log and count the keys that reach a view which ``protect(strict=False)`` has left out."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, sync_to_async
-from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest
-from django.urls import ResolverMatch, URLResolver
+from django.urls import ResolverMatch
 
 from ..core.request_outcomes import RequestOutcome
 from ..core.scope import endpoint_name
 from ..discovery.endpoints import Endpoint, find_endpoints
-from ..discovery.views import Omission, inspect_view, omission_of
+from ..discovery.views import Omission, inspect_view
 from ..http.layers import dotted_path, own_attribute
 from ..http.requests import find_key_header
 from ..internals.django.urls import Pattern
@@ -23,23 +22,6 @@ from ..notices import warn_once
 from ..transactions.on_commit import report_after_commits
 
 _WAY_OUT = "Add IdempotencyMixin or a decorator to the view itself. If it needs no protection, name it in exclude."
-
-
-def refuse_left_out(patterns: Iterable[Pattern]) -> None:
-    """:raises ImproperlyConfigured: one of the views is neither protected nor excluded."""
-    lines = sorted(set(_describe_left_out(patterns)))
-    if lines:
-        raise ImproperlyConfigured("\n".join(["protect(strict=True) cannot protect these views:", *lines, _WAY_OUT]))
-
-
-def _describe_left_out(patterns: Iterable[Pattern], inherited: Omission | None = None) -> Iterator[str]:
-    for pattern in patterns:
-        omission = omission_of(pattern) or inherited
-        if isinstance(pattern, URLResolver):
-            yield from _describe_left_out(pattern.url_patterns, omission)
-        elif omission and not omission.is_intended:
-            for endpoint in _find_left_out(pattern.callback, omission).values():
-                yield f"  {endpoint.view}: {omission.reason}"
 
 
 def _find_left_out(callback: Any, omission: Omission, route: str = "") -> dict[str, Endpoint]:

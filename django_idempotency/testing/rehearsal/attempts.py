@@ -18,7 +18,6 @@ from ...http.layers import dotted_path
 from ...http.responses import REPLAYED
 from ...urls.logins import is_login
 from .findings import Result
-from .writes import Writes
 
 _CLAIMED = {RequestOutcome.NEW, RequestOutcome.TAKEOVER}
 
@@ -42,7 +41,6 @@ class Attempt:
     """Its view, if that has raised an error."""
     cause: str = ""
     """What this package has said about its failure."""
-    writes: Writes = field(default_factory=Writes)
     has_raised: bool = False
     has_added_key: bool = False
     """If not, the test gets what it gets without a rehearsal."""
@@ -114,31 +112,6 @@ class Attempt:
         patterns = match.tried[-1] if match.tried else []
         omissions = filter(None, map(omission_of, patterns))
         return any(each.is_intended for each in omissions) or is_login(inspect_view(match.func))
-
-
-def explain_undone_writes(first: Attempt) -> str | None:
-    """Return a warning if the key has rolled back what a view wrote before its error response."""
-    match = first.find_match()
-    if first.has_failed_by_key or first.error or match is None:
-        return None
-    if first.response.exc_info:  # A crash, which the client has not raised.
-        return None
-    has_raised = first.has_raised or getattr(first.response, "exception", False)
-    undone = first.writes.describe_undone(match.func, has_raised=has_raised)
-    if not undone:
-        return None
-    status = first.response.status_code
-    if status >= 500:  # It may be the key that has caused it, and a sealed one would be replayed for ever.
-        return (
-            f"With a key, its {status} undoes {' and '.join(undone)}. Only if it is the same without a key, and no "
-            f"retry may run the view again, keep them by outcomes=OutcomeRules(by_status={{{status}: Decision.SEAL}})."
-        )
-    judged_as = max(status, 400)  # A form with errors counts as 400.
-    return (
-        f"With a key, its {status} undoes {' and '.join(undone)}. To keep them, such as a count of wrong PINs, return "
-        f"the response without raising, and set outcomes=OutcomeRules(by_status={{{judged_as}: Decision.SEAL}}). Or "
-        "write them in a middleware."
-    )
 
 
 def judge_first(first: Attempt) -> tuple[Result, str] | None:

@@ -1,4 +1,4 @@
-"""Watch a request of a test from inside: its outcomes, its writes, its tasks, and why it fails."""
+"""Watch a request of a test from inside: its outcomes, its tasks, and why it fails."""
 
 from __future__ import annotations
 
@@ -6,21 +6,18 @@ import logging
 import re
 import sys
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import got_request_exception
-from django.db import InternalError, connections, transaction
-from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.signals import connection_created
+from django.db import InternalError, transaction
 
 from ...claims.early_tasks import watch_eager_tasks
 from ...core.contexts import contextmanager
 from ...core.request_outcomes import RequestOutcome
-from ...internals.django import db
 from ...internals.django.testing import within_test_environment
 from ...notices import noticed
 from ...signals import counted
@@ -33,7 +30,6 @@ _RECORD_ID = re.compile(r"^[0-9a-f-]{36}")
 
 _EARLY_TASK = " is queued before the COMMIT "
 
-_on_commit = BaseDatabaseWrapper.on_commit
 _public_on_commit = transaction.on_commit
 
 
@@ -42,10 +38,6 @@ def start_observing() -> None:
     noticed.connect(_note_warning)
     got_request_exception.connect(_note_exception)
     logging.getLogger("django_idempotency").addFilter(_note_log_record)
-    connection_created.connect(_watch_connection)
-    for connection in connections.all(initialized_only=True):
-        _watch_connection(connection)
-    BaseDatabaseWrapper.on_commit = _note_hook  # type: ignore[method-assign,assignment]
     watch_eager_tasks()
 
 
@@ -105,28 +97,3 @@ def _note_log_record(record: logging.LogRecord) -> bool:
         attempt.cause = _RECORD_ID.sub("The key", record.getMessage()).partition("\n")[0]
     # A test that reads the whole log does not expect routine lines about a key that it has not sent.
     return record.levelno >= logging.WARNING or not attempt.has_added_key
-
-
-def _note_hook(connection: BaseDatabaseWrapper, *args: Any, **kwargs: Any) -> None:
-    attempt = current_attempt.get()
-    if attempt is not None:
-        attempt.writes.add("its on_commit hooks", connection)
-    _on_commit(connection, *args, **kwargs)
-
-
-class _StatementWatcher(db.TransparentWrapper):
-    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
-        result = execute(sql, params, many, context)
-        attempt = current_attempt.get()
-        if attempt is not None:
-            attempt.writes.note(str(sql), context["connection"], context["cursor"].rowcount)
-        return result
-
-
-_watcher = _StatementWatcher()
-
-
-def _watch_connection(connection: Any, **_: Any) -> None:
-    wrappers = db.wrappers_of(connection)
-    if _watcher not in wrappers:
-        wrappers.insert(0, _watcher)  # An execute_wrapper() block removes the last one when it exits.

@@ -27,7 +27,7 @@ from ...internals.django.testing import (
 )
 from ..clients import add_key_to_environ, add_key_to_scope
 from ..sending import RetrySafetyClient
-from .attempts import Attempt, explain_undone_writes, judge_first, judge_retry
+from .attempts import Attempt, judge_first, judge_retry
 from .findings import Finding, Result, add_finding, prepare_file
 from .handlers import find_urlconf, note_reached
 from .observing import current_attempt, observe, start_observing
@@ -97,8 +97,6 @@ def _finish(first: Attempt, send_again: Callable[[], Any] | None) -> Any:
     endpoint = first.find_endpoint()
     if endpoint is not None:
         add_finding(Finding(endpoint, *_try_again(first, send_again)))
-        if warning := explain_undone_writes(first):
-            add_finding(Finding(endpoint, Result.WARNED, warning))
     if first.error is not None:
         raise first.error
     return first.response

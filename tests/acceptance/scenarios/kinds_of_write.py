@@ -12,8 +12,8 @@ from psycopg import sql
 INSERT = "INSERT INTO auth_group (name) VALUES (%s)"
 PROCEDURES = {
     "postgresql": [
-        "CREATE FUNCTION add_group(text) RETURNS int LANGUAGE sql AS 'INSERT INTO auth_group (name) VALUES ($1) RETURNING 1'",
-        "CREATE PROCEDURE call_group(text) LANGUAGE sql AS 'INSERT INTO auth_group (name) VALUES ($1)'",
+        f"CREATE FUNCTION add_group(text) RETURNS int LANGUAGE sql AS '{INSERT % '$1'} RETURNING 1'",
+        f"CREATE PROCEDURE call_group(text) LANGUAGE sql AS '{INSERT % '$1'}'",
     ],
     "mysql": [
         "CREATE FUNCTION add_group(n text) RETURNS int BEGIN INSERT INTO auth_group (name) VALUES (n); RETURN 1; END",

@@ -88,12 +88,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
     assert "Endpoints: 7 replayed, 7 not tried, 2 ran twice, " in listing
     assert "Orders:token:POST\n    warned: " in listing
-    assert (
-        "pin:POST\n    warned: With a key, its 403 undoes its on_commit hooks and the writes to auth_group" in listing
-    )
     assert " is queued before " not in listing
-    assert "With a key, its 502 undoes the writes to auth_group" in listing
-    assert listing.count(" undoes ") == 3
     assert "f00dfeed" not in listing
 
 
