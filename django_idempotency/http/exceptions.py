@@ -8,7 +8,8 @@ from django.http.multipartparser import MultiPartParserError
 from django.http.response import HttpResponseBase
 
 from ..claims.claim import Claim
-from ..internals.django import handlers
+from ..internals.django import db, handlers
+from ..transactions.held_work import held_work
 from ..transactions.writes import Writes
 from .recording import is_refusal
 
@@ -25,6 +26,7 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
         return None
     used = [block.connection for block in claim.transactions.blocks.values()]
     by_middleware = Writes(used)
+    old_hooks = len(db.hooks_of(claim.connection))
     try:
         response: HttpResponseBase | None = handlers.call_exception_hooks(request, error)
     finally:
@@ -37,6 +39,9 @@ def respond_to_refusal(request: HttpRequest, error: Exception, claim: Claim) -> 
                 connection.set_rollback(True)  # The exception would have left its block.
         return response
     # Django calls the middleware after the rollback. It must run again only if that undoes its log of the crash.
-    if not by_middleware.has_sent_write():
+    new_hooks = [hook for _, hook, _ in db.hooks_of(claim.connection)[old_hooks:]]
+    if not (new_hooks or by_middleware.has_sent_write()):
         handlers.skip_exception_hooks(request, error, response)
+    elif held := held_work.get(claim.transactions):
+        held.drop(new_hooks)  # Its second run sends them.
     return None

@@ -124,6 +124,10 @@ class HeldTasks:
         """Return the messages without which these tasks would never run."""
         return [task for task in self._tasks if not task.has_left and not task_ids.isdisjoint(task.call.task_ids)]
 
+    def drop(self, hooks: list[object]) -> None:
+        """Let the messages among these hooks of ``on_commit`` end with a rollback, wherever they were sent."""
+        self._tasks = [task for task in self._tasks if task not in hooks]
+
     def store(self) -> None:
         """Write the rows into the transaction that is about to commit."""
         if db.cannot_commit(self._connection):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -41,7 +40,6 @@ class Attempt:
     """Its view, if that has raised an error."""
     cause: str = ""
     """What this package has said about its failure."""
-    has_raised: bool = False
     has_added_key: bool = False
     """If not, the test gets what it gets without a rehearsal."""
     minds_transaction: bool = False
@@ -52,8 +50,6 @@ class Attempt:
         if endpoint.endswith(f":{self.method}"):
             self.endpoint = self.endpoint or endpoint
             self.outcomes.add(outcome)
-            if outcome is RequestOutcome.RELEASED:  # It is reported while the exception of a view propagates.
-                self.has_raised = sys.exc_info()[1] is not None
 
     @property
     def has_claimed(self) -> bool:

@@ -22,7 +22,9 @@ EXPECTED = {
     "Orders:decline:POST": "replayed",
     "Orders:timely:POST": "replayed",
     "kept_pin:POST": "replayed",
-    "Orders:raised:POST": "not tried: no request succeeded",
+    "Orders:raised:POST": "replayed",
+    "Orders:early:POST": "replayed",
+    "Orders:pin:POST": "replayed",
     "Orders:rolled_back:POST": "not tried: no request succeeded",
     "echo:POST": "replayed",
     "Orders:counted:POST": "not tried: its test counts or logs queries, and a key would add some",
@@ -86,7 +88,7 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     without_warnings = re.sub(r"    warned: .*\n", "", listing)
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
-    assert "Endpoints: 7 replayed, 7 not tried, 2 ran twice, " in listing
+    assert "Endpoints: 10 replayed, 6 not tried, 2 ran twice, " in listing
     assert "Orders:token:POST\n    warned: " in listing
     assert " is queued before " not in listing
     assert "f00dfeed" not in listing

@@ -110,7 +110,7 @@ def main():
         attempts.__name__: {name: buy(make(), product, attempts) for name, make in BUYERS.items()}
         for attempts in (repeat, race)
     }
-    results["unprotected"] = [each.url for each in find_endpoints() if not each.is_protected]
+    results["unprotected"] = sorted({each.url for each in find_endpoints() if not each.is_protected})
     results["checks"] = [str(each) for each in checks.run_checks(tags=["idempotency"])]
     print(json.dumps(results))
 

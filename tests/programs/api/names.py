@@ -48,7 +48,7 @@ def _find_members(path, cls, mentioned):
             own |= {*vars(base), *re.findall(r"self\.(\w+)(?:: .+)? = ", getsource(base))}
         else:
             foreign |= set(vars(base))
-    hints = get_type_hints(cls) if is_dataclass(cls) else {}
+    hints = get_type_hints(cls, localns=_find_deferred_types()) if is_dataclass(cls) else {}
     for name in sorted((own | set(hints)) & (mentioned | {"__call__"}) - foreign):
         member = getattr(cls, name, None)
         yield f"{path}.{name}", member if isroutine(member) else None
@@ -57,6 +57,11 @@ def _find_members(path, cls, mentioned):
         for reached in (hint, *get_args(hint)):
             if is_dataclass(reached) and name not in path.split("."):
                 yield from _find_members(f"{path}.{name}", reached, mentioned)
+
+
+def _find_deferred_types():
+    """The package imports these only for type checkers, so that it starts faster."""
+    return {"Progress": resolve_name(f"{PACKAGE}.core.progress.Progress")}
 
 
 def is_ours(target):
