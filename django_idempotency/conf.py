@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from difflib import get_close_matches
-from functools import cache, partial
-from importlib.util import find_spec
+from functools import cache, cached_property, partial
 from typing import Any
 
 from django.apps import apps
@@ -18,6 +17,7 @@ from django.utils.dateparse import parse_duration
 from django.utils.functional import SimpleLazyObject
 from django.utils.module_loading import import_string
 
+from .core import senders
 from .core.deprecation import warn
 from .core.encryption_keys import EncryptionKey
 from .core.fingerprint import FingerprintRules
@@ -114,6 +114,13 @@ def _flat_aliases(name: str, value: object) -> tuple[str, ...]:
     return _aliases(name, value)
 
 
+def _sender_parts(name: str, value: object) -> tuple[str, ...]:
+    parts = tuple(value) if isinstance(value, Iterable) else (value,)
+    if not all(part in senders.PARTS for part in parts):
+        raise PolicyError(f"{name} must list some of {senders.PARTS}, not {value!r}.")
+    return parts
+
+
 def _header_name(name: str, value: object) -> str:
     header = text(name, value)
     if not all(character.isascii() and (character.isalnum() or character == "-") for character in header):
@@ -134,8 +141,6 @@ def _encryption_keys(name: str, value: object) -> tuple[EncryptionKey, ...]:
     if not secrets or not all(isinstance(secret, str) and len(secret) >= 32 for secret in secrets):
         # Without the value, which would get into logs.
         raise PolicyError(f"{name} must list texts of at least 32 characters. Make one with: openssl rand -hex 32.")
-    if find_spec("cryptography") is None:
-        raise PolicyError(f'{name} needs the package cryptography. Install the extra "encryption".')
     return tuple(map(EncryptionKey, secrets))
 
 
@@ -167,7 +172,8 @@ SETTINGS: dict[str, Setting] = {
         None,
         _encryption_keys,
         "A list of secrets that encrypt the stored data. The first secret encrypts new data, and every secret in the "
-        "list can decrypt. With None, nothing is encrypted.",
+        "list can decrypt. With None, responses are encrypted under SECRET_KEY, and operations and staged tasks stay "
+        "in clear text.",
         kind=tuple,
     ),
     # Requests and responses.
@@ -180,6 +186,12 @@ SETTINGS: dict[str, Setting] = {
     "REQUIRE_UUID": _policy("require_uuid", False, "Refuse a request whose key is not a UUID. Webhooks are exempt."),
     "METHODS": _policy("methods", frozenset({"POST", "PATCH"}), "HTTP methods that need a key."),
     "FINGERPRINT": _policy("fingerprint", FingerprintRules(), "Which parts of a request must be the same in a retry."),
+    "FINGERPRINT_IGNORES": Setting(
+        (),
+        _sender_parts,
+        "What a retry may change although it can choose a tenant: any of 'host', 'tenant', 'tenant_headers' and "
+        "'credential'. List 'host' if one site has several names.",
+    ),
     "OUTCOMES": _policy("outcomes", OutcomeRules(), "Which responses are recorded, and which let a retry run again."),
     "ROLLBACK_ON_EXCEPTION": _policy(
         "rollback_on_exception",
@@ -394,6 +406,23 @@ class Settings:
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(f"There is no IDEMPOTENCY setting {name!r}.")
 
+    @cached_property
+    def all_keys(self) -> tuple[EncryptionKey, ...]:
+        """The keys that can decrypt. Django's own stay among them, so a project can add ENCRYPTION_KEYS later."""
+        own = self.ENCRYPTION_KEYS or ()
+        try:
+            secrets = [django_settings.SECRET_KEY, *django_settings.SECRET_KEY_FALLBACKS]
+        except ImproperlyConfigured:  # A worker that signs nothing may have no SECRET_KEY.
+            if not own:
+                raise
+            secrets = []
+        return (*own, *map(EncryptionKey, secrets))
+
+    @cached_property
+    def first_key(self) -> EncryptionKey:
+        """The key that encrypts."""
+        return self.all_keys[0]
+
     def resolve(self, policy: IdempotencyPolicy) -> ResolvedPolicy:
         """Fill the fields of ``policy`` that are None from the settings.
 
@@ -434,7 +463,7 @@ class SettingsWithTombstones(Settings):
 
 
 def _forget(*, setting: str, **_: object) -> None:
-    if setting in ("IDEMPOTENCY", "DATABASES"):
+    if setting in ("IDEMPOTENCY", "DATABASES", "SECRET_KEY", "SECRET_KEY_FALLBACKS"):
         current.cache_clear()
 
 

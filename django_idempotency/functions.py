@@ -16,13 +16,15 @@ from asgiref.sync import iscoroutinefunction
 from django.db import connections
 
 from .awaiting import awaited, to_async
-from .claims.claim import Claim, HandlerResult, find_current_claim
-from .claims.claiming import KeyedRequest, Replay, claim_key, database_for, outage_reported
+from .claims.claim import HandlerResult, find_current_claim
+from .claims.claiming import Replay, claim_key, database_for, outage_reported
+from .claims.keyed_request import KeyedRequest
 from .conf import current
 from .core.arguments import as_compared, as_key, build_reader, by_name, find_equivalents, require_parameter, task_of
 from .core.errors import AnonymousScope, InProgress, ResponseNotStored, TransactionConflict
 from .core.fingerprint import Content, FingerprintRules, JsonBody
 from .core.function_signatures import signature_of
+from .core.keys import record_id
 from .core.outcome_rules import OutcomeRules
 from .core.policy import IdempotencyPolicy, PolicyError, ResolvedPolicy, build_policy, text as check_text
 from .core.scope import build_scope, endpoint_name, names_nobody
@@ -90,7 +92,13 @@ def once(
             resolved = current().resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)
-            return work.unpack(run_under_key(request, resolved, lambda: work.act(bound)))
+            try:
+                answer = run_under_key(request, resolved, lambda: work.act(bound))
+            except ResponseNotStored as error:
+                if error.record_id != record_id(request.scope, request.key) or not _is_final_task(protected):
+                    raise
+                answer = Answer(error.original_status, None, replayed=True)
+            return work.unpack(answer)
 
         if iscoroutinefunction(function):
             # Without once_policy, so that IdempotentTask refuses it: Celery would never await it.
@@ -128,6 +136,17 @@ def _build_request(
             Content(RUN, principal, JsonBody(each)) for each in find_equivalents(arguments, signature)
         ),
     )
+
+
+def _is_final_task(function: Callable[..., Any]) -> bool:
+    """Return whether a worker of Celery runs the function, and passes its result to no other task.
+
+    The redelivery of such a task is done even if the result is not kept.
+    """
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    if not task or task.request.called_directly or unwrap(task.run) is not unwrap(function):
+        return False
+    return not (task.request.chain or task.request.callbacks or task.request.chord)
 
 
 def _join_caller(policy: ResolvedPolicy, scope: str) -> ResolvedPolicy:
@@ -271,7 +290,7 @@ def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[
     transactions = RequestTransactions(joins=True)
     nesting = db.read_nesting(connection)
     try:
-        answer = _act_or_replay(claim_key(request, policy, transactions), policy, act)
+        answer = _act_or_replay(request, policy, transactions, act)
     except InProgress as error:
         # MariaDB ends a deadlock by rolling back all writes of the caller, who would just skip a key that is in use.
         if connection.in_atomic_block and connection.get_rollback():
@@ -290,9 +309,12 @@ def run_under_key(request: KeyedRequest, policy: ResolvedPolicy, act: Callable[[
     return answer
 
 
-def _act_or_replay(claimed: Claim | Replay, policy: ResolvedPolicy, act: Callable[[], Answer]) -> Answer:
+def _act_or_replay(
+    request: KeyedRequest, policy: ResolvedPolicy, transactions: RequestTransactions, act: Callable[[], Answer]
+) -> Answer:
+    claimed = claim_key(request, policy, transactions)
     if isinstance(claimed, Replay):
-        return _replay(claimed.response, policy)
+        return _replay(claimed.response, request, policy)
 
     def record() -> RecordedResponse:
         return pack_response(as_response(answer.status, answer.data, scope=claimed.row.scope), policy)
@@ -307,8 +329,10 @@ def _act_or_replay(claimed: Claim | Replay, policy: ResolvedPolicy, act: Callabl
     return answer
 
 
-def _replay(response: RecordedResponse, policy: ResolvedPolicy) -> Answer:
+def _replay(response: RecordedResponse, request: KeyedRequest, policy: ResolvedPolicy) -> Answer:
     body = policy.unpack(response).body
     if body is None:
-        raise ResponseNotStored(response.status)
+        error = ResponseNotStored(response.status)
+        error.record_id = record_id(request.scope, request.key)
+        raise error
     return Answer(response.status, read_body(body), replayed=True)

@@ -23,10 +23,10 @@ _SAMPLE = 5000
 
 
 def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMessage]:
-    """:param is_thorough: read all sealed records instead of a sample, if the project uses encryption."""
-    configured = {key.id for key in current().ENCRYPTION_KEYS or ()}
+    """:param is_thorough: read all sealed records instead of a sample."""
+    configured = {key.id for key in current().all_keys}
     needed = {
-        "sealed records": _find_needed_by_sealed(alias, read_all=is_thorough and bool(configured)),
+        "sealed records": _find_needed_by_sealed(alias, read_all=is_thorough),
         "claims in flight": set(needed_by_records(claims_in_flight(alias))),
         "staged tasks": set(needed_by_staged_tasks(alias)),
     }
@@ -36,8 +36,8 @@ def check_encryption_keys(alias: str, *, is_thorough: bool) -> Iterator[CheckMes
         yield build_message(
             "W074",
             f"On {alias!r}, {users} need the encryption key with the id {key_id.hex()}, which is missing.",
-            "Put it back at the end of IDEMPOTENCY['ENCRYPTION_KEYS']. Until then, retries that need it get 503, and "
-            "such operations and tasks wait.",
+            "Put it back into SECRET_KEY_FALLBACKS, or at the end of IDEMPOTENCY['ENCRYPTION_KEYS']. Until then, the "
+            "retry of a finished request gets 410, and encrypted operations and tasks wait.",
         )
 
 

@@ -23,8 +23,7 @@ _ENCRYPTED = '[{"encrypted": "'
 
 def needed_by_records(records: QuerySet[IdempotencyKey]) -> Iterator[bytes]:
     """A record that was claimed before a rotation and continued after it needs two keys."""
-    keyed = list(KEYED_SCHEMES.values())
-    fingerprint_key_id = Case(When(fingerprint_scheme__in=keyed, then=_first_bytes("fingerprint", ID_SIZE)))
+    fingerprint_key_id = Case(When(fingerprint_scheme__in=KEYED_SCHEMES, then=_first_bytes("fingerprint", ID_SIZE)))
     rows = records.values_list(fingerprint_key_id, _encrypted_start("response_headers"), _encrypted_start("parameters"))
     for fingerprint, *columns in rows.order_by().distinct():
         if fingerprint:

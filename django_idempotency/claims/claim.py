@@ -140,8 +140,8 @@ class Claim:
     writes: Writes | None = None
     """What the handler has written. None in PHASED mode, where it runs outside a transaction."""
 
-    sender = ""
-    """The host, the tenant and the credential of the request, which a correction must share."""
+    corrector: tuple[object, ...] = ()
+    """Who has sent the request, and where. A correction must have the same."""
 
     corrected: Record | None = None
     """The recorded refusal that this request corrects: see ``corrections``."""

@@ -7,20 +7,16 @@ the response is sent after the COMMIT.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from functools import partial
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from math import ceil
-from time import monotonic, sleep
-from typing import NoReturn
+from time import sleep
 from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DatabaseFailure, connections, router
 
 from ..conf import current
-from ..core.canonical import parse_exactly
 from ..core.contexts import contextmanager
 from ..core.errors import (
     Held,
@@ -29,21 +25,9 @@ from ..core.errors import (
     KeyReused,
     StoreUnavailable,
     TooLate,
-    build_key_reused,
     without_arguments,
 )
-from ..core.fingerprint import (
-    KEYED_SCHEMES,
-    SCHEME_OF_FORMAT_1,
-    SCHEME_OF_TOMBSTONES,
-    Content,
-    FingerprintRules,
-    JsonBody,
-    MultipartBody,
-    OpaqueBody,
-    choose_scheme,
-    fingerprint,
-)
+from ..core.fingerprint import SCHEME_OF_FORMAT_1, SCHEME_WITH_SENDER
 from ..core.headers import PACKED, PACKED_BY
 from ..core.keys import record_id
 from ..core.policy import ResolvedPolicy
@@ -55,7 +39,7 @@ from ..models import IdempotencyKey
 from ..retention import coverage
 from ..storage import store_for
 from ..storage.dialects import Now
-from ..storage.encryption import require_key
+from ..storage.encryption import CannotDecrypt
 from ..storage.schema import explain_schema, is_missing
 from ..storage.standbys import primaries, require_replicated
 from ..transactions.connecting import drop_after, drop_if_read_only, drop_lost_connections
@@ -65,42 +49,15 @@ from ..transactions.state import is_used
 from . import corrections
 from .atomic import AtomicClaim
 from .claim import Claim, Reporter, find_current_claim
+from .comparing import check_same_request, make_fingerprint
 from .hooks import PHASED_CLAIM, UNPACK_BY_OPERATION, load_hook
+from .keyed_request import KeyedRequest
 from .leased import LeasedClaim
 
 logger = logging.getLogger("django_idempotency")
 
 _POLL_INTERVAL = 0.1
 """Seconds between the queries of a duplicate that waits. A person hardly notices this delay."""
-
-
-@dataclass
-class KeyedRequest:
-    """A request with its key.
-
-    :param content: what a retry with the same key must repeat.
-    :param age: seconds since the client first sent the request, if it says so.
-    :param counted_as: the outcome to report if the request runs, instead of NEW.
-    :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
-    :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
-        what is recorded.
-    :param sender: the host, the tenant and the credential. Only the same sender may correct a refused request.
-    """
-
-    scope: str
-    key: str
-    content: Content
-    age: float | None = None
-    counted_as: RequestOutcome | None = None
-    origin: object = field(default=None, repr=False)
-    equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
-    sender: str = field(default="", repr=False, kw_only=True)
-    arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
-
-    @property
-    def present_age(self) -> float:
-        """The age including time spent waiting here, during which the record may have expired. 0 if unknown."""
-        return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
 
 
 @dataclass
@@ -123,7 +80,7 @@ def claim_key(
     row = _build_row(request, policy)
     reporter = Reporter(endpoint_of(request.scope), row.id, alias, request.age, policy.retention.total_seconds())
     attempt = _find_claim_class(policy.mode)(store_for(alias), row, policy, transactions, reporter)
-    attempt.sender = request.sender
+    attempt.corrector = corrections.describe_corrector(request)
     try:
         transactions.open()  # Inside this block, so that each error ends the transactions.
         attempt.guards.prevent_reconnects()
@@ -176,12 +133,12 @@ def _is_inside_claim(attempt: Claim) -> bool:
 
 
 def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
-    row = ClaimRow(
+    return ClaimRow(
         id=record_id(request.scope, request.key),
         scope=request.scope,
         key=request.key,
-        fingerprint=fingerprint(request.content, policy.fingerprint),
-        fingerprint_scheme=choose_scheme(request.content, policy.fingerprint),
+        fingerprint=make_fingerprint(request, policy.fingerprint),
+        fingerprint_scheme=SCHEME_WITH_SENDER,
         owner_token=uuid4(),
         mode=policy.mode,
         lease=policy.lease.total_seconds(),
@@ -189,10 +146,6 @@ def _build_row(request: KeyedRequest, policy: ResolvedPolicy) -> ClaimRow:
         silence=None if policy.silence is None else policy.silence.total_seconds(),
         retention=policy.retention.total_seconds(),
     )
-    if keys := current().ENCRYPTION_KEYS:
-        row.fingerprint = keys[0].key_fingerprint(row.fingerprint)
-        row.fingerprint_scheme = KEYED_SCHEMES[row.fingerprint_scheme]
-    return row
 
 
 def _ensure_partition(attempt: Claim, request: KeyedRequest) -> Replay | None:
@@ -256,12 +209,16 @@ def _claim_or_replay(attempt: Claim, request: KeyedRequest, wait: float) -> Repl
 
 def _is_correction(record: Record, attempt: Claim, request: KeyedRequest) -> bool:
     """Return whether the record is a refusal that the request may replace, because its content has not run yet."""
-    if not corrections.may_correct(record, request.sender) or attempt.policy.mode is IdempotencyMode.PHASED:
+    if not corrections.may_correct(record, attempt) or attempt.policy.mode is IdempotencyMode.PHASED:
         return False
     for refused in corrections.list_refused(record):
-        with suppress(KeyReused):
-            _check_same_request(refused, attempt, request)
-            return False
+        try:
+            check_same_request(refused, attempt.row, request, attempt.policy.fingerprint)
+        except KeyReused:
+            continue
+        except CannotDecrypt:
+            pass  # It may have been this very content.
+        return False
     return True
 
 
@@ -422,6 +379,10 @@ def _log_refusal(id: UUID, error: IdempotencyError) -> None:
 
 def _read_replay(record: Record, attempt: Claim, request: KeyedRequest) -> Replay | None:
     """Return the response of a record that belongs to this request, or None if the record is in flight."""
+    if record.response is not None and record.missing_secret:
+        # Not 503: the client would retry until the record has expired, and the request would run again.
+        logger.error("%s cannot be replayed: %s.", record.id, record.missing_secret)
+        return Replay(record.response)
     _check_same_request(record, attempt, request)
     if record.response is None:
         return None
@@ -439,65 +400,11 @@ def _note_packing(response: RecordedResponse, policy: ResolvedPolicy) -> Recorde
 
 
 def _check_same_request(record: Record, attempt: Claim, request: KeyedRequest) -> None:
-    """Check that the record belongs to this request, by the rules that it was made with.
-
-    :raises KeyReused: it belongs to a request with other content, which may have taken effect.
-    :raises StoreUnavailable: the two cannot be compared.
-    """
-    row, scheme = attempt.row, record.fingerprint_scheme
-    if scheme == SCHEME_OF_TOMBSTONES:
-        _refuse_expired()
-    if (record.scope, record.key) != (row.scope, row.key):
-        raise StoreUnavailable(f"{record.id} belongs to another scope and key")
-    if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
-        return
-    is_keyed = scheme in KEYED_SCHEMES.values()
-    if is_keyed or scheme in KEYED_SCHEMES:
-        digest = partial(fingerprint, rules=attempt.policy.fingerprint)
-    elif scheme == SCHEME_OF_FORMAT_1:
-        from ..compat.records.fingerprints import fingerprint_of_format_1
-
-        digest = partial(fingerprint_of_format_1, request.origin, rules=attempt.policy.fingerprint)
-    else:
-        raise StoreUnavailable(f"{record.id} was fingerprinted by a later version of the package (scheme {scheme})")
-    digests = map(digest, _contents_of(request))
-    if is_keyed:
-        digests = map(require_key(record.fingerprint).key_fingerprint, digests)
-    if record.fingerprint not in digests:
-        exact_part = _name_exact_part(request, attempt.policy.fingerprint)
-        raise build_key_reused(is_unfinished=record.response is None, exact_part=exact_part)
-
-
-def _refuse_expired() -> NoReturn:
-    """Refuse the key of a tombstone, with the status that format 1 gave it."""
-    error = KeyReused()
-    error.detail = "This key was used before, and its record has expired. Find out its outcome by other means."
-    raise error
-
-
-def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | None:
-    """Return what is compared of the request by its bytes, in words for the client."""
-    if request.origin is None:
-        return None  # A function has arguments, and no body.
-    body = request.content.body
-    if isinstance(body, OpaqueBody) or (isinstance(body, JsonBody) and not _is_valid_json(body)):
-        return "This body"
-    if isinstance(body, MultipartBody) and any(rules.counts(file.field) for file in body.files):
-        return "Each file in this body"
-    return None
-
-
-def _is_valid_json(body: JsonBody) -> bool:
+    """:raises KeyReused: the record belongs to another request."""
     try:
-        parse_exactly(body.raw)
-    except ValueError:
-        return False
-    return True
-
-
-def _contents_of(request: KeyedRequest) -> Iterator[Content]:
-    yield request.content
-    yield from request.equivalents()
+        check_same_request(record, attempt.row, request, attempt.policy.fingerprint)
+    except CannotDecrypt as error:  # A sweeper can still finish it.
+        raise StoreUnavailable(str(error)) from error
 
 
 def _require_may_take_over(record: Record, policy: ResolvedPolicy) -> None:

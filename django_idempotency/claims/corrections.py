@@ -12,12 +12,14 @@ from dataclasses import replace
 from hashlib import sha256
 
 from ..core.errors import LeaseLost
+from ..core.fingerprint import is_part_of_address
 from ..core.headers import CORRECTABLE, REFUSED_BEFORE
 from ..core.keys import framed_digest, record_id, uuid8
 from ..core.request_outcomes import RequestOutcome
 from ..core.states import ClaimRow, Record, RecordedResponse
 from ..storage.replacing import replace_record
 from .claim import Claim
+from .keyed_request import KeyedRequest
 
 MOST_CORRECTIONS = 100
 """Each refused correction adds its fingerprint to the record. After so many, the client needs a new key."""
@@ -29,15 +31,22 @@ def note_correctable(response: RecordedResponse, claim: Claim) -> RecordedRespon
     if len(earlier) >= MOST_CORRECTIONS:
         return response
     notes = [(REFUSED_BEFORE, f"{each.fingerprint_scheme} {each.fingerprint.hex()}") for each in earlier]
-    return replace(response, headers=(*response.headers, (CORRECTABLE, _hash(claim.sender)), *notes))
+    return replace(response, headers=(*response.headers, (CORRECTABLE, _hash_corrector(claim)), *notes))
 
 
-def may_correct(record: Record, sender: str) -> bool:
-    return record.response is not None and (CORRECTABLE, _hash(sender)) in record.response.headers
+def describe_corrector(request: KeyedRequest) -> tuple[object, ...]:
+    content = request.content
+    address = [each for each in content.url_kwargs.items() if is_part_of_address(each[0]) and each[0] != "the path"]
+    return request.compared_sender, content.principal, content.headers, address
 
 
-def _hash(sender: str) -> str:
-    return sha256(sender.encode(errors="surrogatepass")).hexdigest()
+def may_correct(record: Record, claim: Claim) -> bool:
+    notes = dict(record.response.headers) if record.response else {}
+    return CORRECTABLE in notes and notes[CORRECTABLE] == _hash_corrector(claim)
+
+
+def _hash_corrector(claim: Claim) -> str:
+    return sha256(ascii(claim.corrector).encode()).hexdigest()
 
 
 def list_refused(record: Record) -> Iterator[Record]:

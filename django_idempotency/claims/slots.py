@@ -17,7 +17,7 @@ from django.db import Error as DatabaseFailure, connections, transaction
 
 from ..conf import current
 from ..core.contexts import contextmanager
-from ..core.fingerprint import SCHEME
+from ..core.fingerprint import PLAIN_SCHEME
 from ..core.keys import record_id
 from ..core.states import ClaimRow, IdempotencyMode, Verdict
 from ..storage import store_for
@@ -47,7 +47,7 @@ class Slot:
             scope=SLOT_SCOPE,
             key=self.key,
             fingerprint=bytes(32),
-            fingerprint_scheme=SCHEME,
+            fingerprint_scheme=PLAIN_SCHEME,
             owner_token=self.token,
             mode=IdempotencyMode.LEASED,
             lease=lease.total_seconds(),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..claims.claiming import KeyedRequest
+from ..claims.keyed_request import KeyedRequest
 from ..conf import current
 from ..core.arguments import as_compared
 from ..core.deprecation import warn

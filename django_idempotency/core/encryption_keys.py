@@ -8,10 +8,11 @@ ID_SIZE = 8
 
 
 class EncryptionKey:
-    """One entry of ENCRYPTION_KEYS. Its repr does not show the secret."""
+    """One entry of ENCRYPTION_KEYS, or of Django's secret keys. Its repr does not show the secret."""
 
-    def __init__(self, secret: str) -> None:
-        self._secret = secret.encode(errors="surrogatepass")
+    def __init__(self, secret: str | bytes) -> None:
+        encoded = secret if isinstance(secret, bytes) else secret.encode(errors="surrogatepass")
+        self._hmac = hmac.new(encoded, b"django_idempotency:", "sha256")
         self.id = self._derive(b"id")[:ID_SIZE]
         """Stored with all that this key has made, so that a missing key is told from a changed request."""
 
@@ -24,4 +25,6 @@ class EncryptionKey:
         return self._derive(b"cipher:" + salt)
 
     def _derive(self, purpose: bytes) -> bytes:
-        return hmac.digest(self._secret, b"django_idempotency:" + purpose, "sha256")
+        derived = self._hmac.copy()  # Preparing the secret takes longer than the hash.
+        derived.update(purpose)
+        return derived.digest()

@@ -19,16 +19,15 @@ from urllib.parse import parse_qsl
 from .canonical import JsonValue, canonical_json, canonicalize, parse_exactly
 from .headers import is_header_name
 
-SCHEME = 1
-"""The version of this algorithm, which is stored with each record. If a release changes the algorithm, it increases the
-number, and compares older records by their version."""
+# Each record stores the number of its scheme, and is compared by that scheme. A worker that meets a number that it does
+# not know answers 503, and not 422.
+SCHEME_WITH_SENDER = 102
+"""The scheme of new records: :func:`fingerprint` and the sender, under ``EncryptionKey.key_fingerprint``."""
 
-SCHEME_OF_LARGE_BODIES = 2
-"""The algorithm of scheme 1, applied to the values of a large body. Up to release 0.9.0, a worker compares the bytes of
-such a body, and would answer its retry with 422. It answers with 503 instead, because it does not know this number."""
+PLAIN_SCHEME, KEYED_SCHEME = 1, 101
+"""Formats 2 to 7 have :func:`fingerprint` alone, which is keyed only under ENCRYPTION_KEYS."""
 
-KEYED_SCHEMES = {SCHEME: 101, SCHEME_OF_LARGE_BODIES: 102}
-"""The number that a fingerprint of each scheme has after ``EncryptionKey.key_fingerprint``."""
+KEYED_SCHEMES = (KEYED_SCHEME, SCHEME_WITH_SENDER)
 
 SCHEME_OF_FORMAT_1, SCHEME_OF_TOMBSTONES = 0, -1
 """Migration 0002 marks with these what it has converted. ``compat/records`` has the rules of such records."""
@@ -288,18 +287,11 @@ def is_part_of_address(name: str) -> bool:
     return name.startswith("the ")
 
 
-def choose_scheme(content: Content, rules: FingerprintRules) -> int:
-    """Return the number to store with the fingerprint of ``content``."""
-    is_large = isinstance(content.body, JsonBody | FormBody) and content.body.unparsed is not None
-    # If a rule names a field, scheme 1 has the values of a large body too.
-    return SCHEME_OF_LARGE_BODIES if is_large and not rules.names_fields else SCHEME
-
-
 def fingerprint(content: Content, rules: FingerprintRules) -> bytes:
     """Return the SHA-256 of what ``rules`` compare of ``content``."""
     # The text of a JSON document is unambiguous: no value can look like two others.
     document: JsonValue = {
-        "scheme": SCHEME,
+        "scheme": PLAIN_SCHEME,
         "method": content.method.upper(),
         "handler": content.handler,
         "url": {**content.url_kwargs},

@@ -70,6 +70,7 @@ class Record:
     :param lease_left: the seconds until the lease expires, by the database's clock. Negative after that.
     :param needs_review: only a person can decide what becomes of the claim.
     :param age: the seconds since the key was claimed.
+    :param missing_secret: says which secret of a sealed record is gone. Its response then has only its status.
     """
 
     id: UUID
@@ -88,6 +89,7 @@ class Record:
     sweeps: int = 0
     needs_review: bool = False
     age: float = field(default=0.0, compare=False)
+    missing_secret: str | None = None
 
     @property
     def is_vacant(self) -> bool:

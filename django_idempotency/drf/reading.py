@@ -10,7 +10,7 @@ from typing import Any
 
 from rest_framework.request import Request
 
-from ..claims.claiming import KeyedRequest
+from ..claims.keyed_request import KeyedRequest
 from ..core.fingerprint import Content, JsonBody
 from ..core.keys import check_sent_key
 from ..core.policy import ResolvedPolicy

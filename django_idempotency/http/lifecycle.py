@@ -15,7 +15,8 @@ from django.http.response import HttpResponseBase
 from django.utils.functional import SimpleLazyObject
 
 from ..claims.claim import Claim, find_current_claim
-from ..claims.claiming import KeyedRequest, Replay, claim_key, report_outage
+from ..claims.claiming import Replay, claim_key, report_outage
+from ..claims.keyed_request import KeyedRequest
 from ..core.errors import IdempotencyError, ResponseNotStored, fails_whole_request
 from ..core.keys import record_id
 from ..core.request_outcomes import RequestOutcome
@@ -34,7 +35,6 @@ from .reading import Reader, read
 from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .results import Render, render_result, warn_if_redirect_is_lost
-from .senders import name_sender
 from .special_cases.guests import delay_session_deletion, keep_former_name
 from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
@@ -192,7 +192,6 @@ class FrameworkAdapter(Reader):
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
         warn_if_tenants_share_keys(plan, self.request, keyed)
-        keyed.sender = name_sender(self.request, self.view_request, keyed.content)
         self.scope_and_key = keyed.scope, keyed.key
         if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
             self.session = SessionKeeper(self.request)

@@ -16,6 +16,7 @@ from ..core.scope import endpoint_name
 from ..core.states import RecordedResponse
 from .requests import find_key_header
 from .responses import capture, replay
+from .special_cases.deliveries import replay_delivery
 from .special_cases.forms import choose_double_click_wait
 
 
@@ -66,14 +67,15 @@ def plan_for(
     resolved = settings.resolve(policy)
     if method in settings.find_honoured_methods(policy):
         is_optional = method not in resolved.methods
+        is_webhook = isinstance(resolved.fingerprint, EventRules)
         plan = policy.derived[case] = Plan(
             replace(resolved, required=False) if is_optional else resolved,
             endpoint_name(view, action, sent_as or method, resolved.endpoint),
             only_observes=settings.OBSERVE_ONLY,
             reads_age=resolved.trust_uuid7 or settings.FIRST_SENT_HEADER is not None,
-            is_webhook=isinstance(resolved.fingerprint, EventRules),
+            is_webhook=is_webhook,
             capture=capture,
-            replay=replay,
+            replay=replay_delivery if is_webhook else replay,
             double_click_wait=choose_double_click_wait(policy, resolved),
             is_optional=is_optional,
         )

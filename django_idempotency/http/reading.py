@@ -11,7 +11,8 @@ from uuid import uuid4
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, UnreadablePostError
 
-from ..claims.claiming import KeyedRequest, refuse_outage
+from ..claims.claiming import refuse_outage
+from ..claims.keyed_request import KeyedRequest
 from ..core.errors import (
     AnonymousScope,
     IdempotencyError,
@@ -44,6 +45,7 @@ from ..transactions.errors import error_class
 from .bodies import BROKEN_OFF, Bookmark, call_and_rewind, read_body, refuse_partial_form
 from .plan import Plan
 from .requests import age_on_arrival, place_of_key, read_content, read_key
+from .senders import read_sender
 from .special_cases.deliveries import as_delivery
 from .special_cases.guests import find_former_principal
 from .special_cases.missed_fields import warn_if_field_is_missed
@@ -133,7 +135,10 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
             warn_if_field_is_missed(plan, content.body)
         # Last, because a slow upload makes the request older.
         age = age_on_arrival(request, key, policy) if plan.reads_age else None
-        keyed = KeyedRequest(scope, key, content, age, origin=view_request, equivalents=content.as_unparsed)
+        sender = read_sender(request, view_request, policy)
+        keyed = KeyedRequest(
+            scope, key, content, age, origin=view_request, equivalents=content.as_unparsed, sender=sender
+        )
         return as_delivery(keyed, request, policy) if plan.is_webhook else keyed
     except DatabaseFailure as error:
         refuse_outage(error)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import product
 from typing import Any
+from uuid import UUID
 
 from django.conf import settings
-from django.http import HttpRequest
+from django.core.exceptions import ObjectDoesNotExist
+from django.http import Http404, HttpRequest
 from django.http.request import split_domain_port
 
-from ..core.fingerprint import Content, is_part_of_address
-from ..scopes import name_lasting_credential
+from ..core.policy import ResolvedPolicy
+from ..core.senders import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Sender
+from ..scopes import by_user, name_lasting_credential
 
 _TENANTS = (
     "TENANT", "ORG", "ORGANIZATION", "ORGANISATION", "WORKSPACE", "ACCOUNT", "COMPANY", "TEAM", "PROJECT", "SHOP",
@@ -24,20 +28,38 @@ _TENANT_HEADERS = frozenset(
 """As ``request.META`` has them, such as ``X-Tenant`` and ``Organization-Id``."""
 
 
-def name_sender(request: HttpRequest, view_request: Any, content: Content) -> str:
-    """Return a text that differs for another tenant or caller, but not for a renewed token or another port."""
+def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy) -> Sender:
+    """Return what differs for another tenant, but not for a renewed token, a port or a trace id.
+
+    The texts are part of the stored format.
+    """
     meta = request.META
-    tenant = getattr(request, "tenant", None)
-    parts = (
-        _read_host(meta),
-        str(getattr(tenant, "pk", tenant)),
-        sorted((name, meta[name]) for name in _TENANT_HEADERS.intersection(meta)),
-        name_lasting_credential(view_request),
-        content.principal,
-        content.headers,
-        [each for each in content.url_kwargs.items() if is_part_of_address(each[0]) and each[0] != "the path"],
+    headers = [f"{name}: {meta[name]}" for name in sorted(meta.keys() & _TENANT_HEADERS) if meta[name]]
+    # With this scope, a project says that all credentials of a user are one caller.
+    credential = "" if policy.scope is by_user else name_lasting_credential(view_request)
+    return (
+        (HOST, _read_host(meta)),
+        (TENANT, _name_tenant(view_request)),
+        (TENANT_HEADERS, "\n".join(headers)),
+        (CREDENTIAL, credential),
     )
-    return repr(parts)
+
+
+def _name_tenant(request: Any) -> str:
+    """Not by ``str()`` of any object, which may show its address in memory, or a name that is edited."""
+    try:
+        tenant = getattr(request, "tenant", None)
+        if tenant is None:
+            return ""
+        if isinstance(tenant, str | int | UUID):
+            return str(tenant)
+        for name in ("pk", "id", "schema_name", "slug", "name"):
+            value = tenant.get(name) if isinstance(tenant, Mapping) else getattr(tenant, name, None)
+            if value is not None:
+                return str(value)
+    except (ObjectDoesNotExist, Http404):  # The tenant is lazy, and this view may not need one.
+        pass
+    return ""
 
 
 def _read_host(meta: dict[str, Any]) -> str:

@@ -29,7 +29,7 @@ from .errors import MayBeSent
 from .queues import CELERY_HELD, CELERY_TAKEN
 from .sending import BATCH_SECONDS, Patience, send_committed
 from .sending_once import send_unstored
-from .stored_messages import encode_message
+from .stored_messages import encode_held_message
 
 if TYPE_CHECKING:
     from .queues.celery_held import HeldCall
@@ -38,9 +38,6 @@ logger = logging.getLogger("django_idempotency")
 
 _POLLING_LOOKS, _POLLING_SECONDS = 3, 0.05
 """Whoever reads the state of a task so often, and for so long, waits for it. One look, as for a 202, does not."""
-
-_NO_SCHEMAS = b"{}"
-"""The message is finished, so its sender needs no tenant."""
 
 
 @dataclass(eq=False)
@@ -69,7 +66,7 @@ class HeldTask:
     def build_row(self, kind: str = CELERY_HELD) -> StagedTask:
         # Not the id of the task, which need be neither a UUID nor unique.
         row_id = uuid4() if self.row is None else self.row.pk
-        message = encode_message(_NO_SCHEMAS, self.call.packed, row_id)
+        message = encode_held_message(self.call.packed, row_id)
         self.row = StagedTask(id=row_id, kind=kind, name=self.call.name, message=message)
         return self.row
 

@@ -16,12 +16,13 @@ from ..core.errors import OutcomeUnknown
 from ..core.processes import per_process
 from ..failpoints import hit_failpoint
 from ..models import StagedTask
+from ..storage.encryption import MissingSecret
 from ..storage.standbys import require_replicated
 from ..transactions.errors import error_class
 from . import sent_tasks, staged_tasks
 from .background import BackgroundSender
 from .errors import BrokerUnreachable, describe_failure
-from .queues import HeldMessage, Message, UnbuiltMessage
+from .queues import CELERY_HELD, CELERY_TAKEN, HeldMessage, Message, UnbuiltMessage
 from .sending_once import send_once
 from .stored_messages import build_and_save_message, read_message
 from .threads import send_within, try_to_send
@@ -207,6 +208,15 @@ def _record(alias: str, attempts: Attempts, messages: dict[StagedTask, Message])
             sent_tasks.expect(unreported, countdown=resending.countdown, pause=resending.first_pause)
     for row, error in attempts.items():
         if error is not None:
-            reason = describe_failure(error)
-            logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
-            staged_tasks.postpone(alias, row, reason)
+            _keep(alias, row, error)
+
+
+def _keep(alias: str, row: StagedTask, error: Exception) -> None:
+    if isinstance(error, MissingSecret) and row.kind in (CELERY_HELD, CELERY_TAKEN):
+        # A SECRET_KEY that was replaced does not come back by itself.
+        logger.error("The task %s (%s) cannot be sent: %s.", row.name, row.pk, error)
+        sent_tasks.give_up(sent_tasks.select(alias, row.pk), "The secret that has encrypted it is missing.")
+        return
+    reason = describe_failure(error)
+    logger.warning("The task %s (%s) was not sent, and is kept: %s", row.name, row.pk, reason)
+    staged_tasks.postpone(alias, row, reason)

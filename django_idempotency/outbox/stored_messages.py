@@ -7,6 +7,7 @@ from functools import partial
 from typing import cast
 from uuid import UUID
 
+from ..conf import current
 from ..models import StagedTask
 from ..storage.encryption import decrypt, encrypt
 from ..storage.tenants import call_in_schemas
@@ -16,7 +17,14 @@ from .queues.base import HeldMessage, Message, UnbuiltMessage
 
 
 def encode_message(schemas: bytes, packed: bytes, staged_id: UUID) -> bytes:
-    return encrypt(schemas + b"\n" + packed, bound_to=str(staged_id))
+    """A task that the project has staged must be sent even if SECRET_KEY is replaced, so that never encrypts it."""
+    message = schemas + b"\n" + packed
+    return encrypt(message, bound_to=str(staged_id)) if current().ENCRYPTION_KEYS else message
+
+
+def encode_held_message(packed: bytes, staged_id: UUID) -> bytes:
+    """Nobody has asked to store it, and it may carry a token. It is finished, so its sender needs no tenant."""
+    return encrypt(b"{}\n" + packed, bound_to=str(staged_id))
 
 
 def _decode_message(row: StagedTask) -> tuple[bytes, bytes]:

@@ -16,7 +16,7 @@ from ..core.fingerprint import KEYED_SCHEMES
 from ..core.states import ClaimAnswer, ClaimRow, ClaimVersion, IdempotencyMode, Record, RecordedResponse, Sealing, State
 from ..internals.django.db_savepoints import SentSavepoint
 from .contents import read_progress, read_response
-from .encryption import CannotDecrypt, require_key
+from .encryption import CannotDecrypt, MissingSecret, require_key
 
 if TYPE_CHECKING:
     from ..core.progress import Progress
@@ -281,20 +281,13 @@ def record_from(columns: Mapping[str, Any], lease_left: float | None, age: float
 
 
 def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: float) -> Record:
-    if columns["fingerprint_scheme"] in KEYED_SCHEMES.values():
-        require_key(bytes(columns["fingerprint"]))  # Even if nothing is encrypted yet: no take-over, and no release.
-    response = None
-    if columns["state"] == State.SEALED.value:
-        headers, body = columns["response_headers"], columns["response_body"]
-        response = read_response(columns["id"], columns["response_status"], headers, body)
-    progress = None
-    if columns["steps"] is not None:
-        from ..core.progress import Progress  # A worker without operations does not load their codec.
-
-        progress = Progress.from_documents(
-            columns["operation"],
-            *read_progress(columns["id"], columns["operation"], columns["parameters"], columns["steps"]),
-        )
+    try:
+        response, progress = _read_contents(columns)
+        missing_secret = None
+    except MissingSecret as error:
+        if columns["state"] != State.SEALED.value:
+            raise
+        response, progress, missing_secret = RecordedResponse(columns["response_status"], (), None), None, str(error)
     return Record(
         id=columns["id"],
         scope=columns["scope"],
@@ -312,4 +305,20 @@ def _read_record(columns: Mapping[str, Any], lease_left: float | None, age: floa
         held_reason=read_reason(columns["held_reason"]),
         sweeps=columns["sweeps"],
         needs_review=columns["sweep_after"] is not None and columns["sweep_after"] >= first_never(),
+        missing_secret=missing_secret,
     )
+
+
+def _read_contents(columns: Mapping[str, Any]) -> tuple[RecordedResponse | None, Progress | None]:
+    response = None
+    if columns["state"] == State.SEALED.value:
+        if columns["fingerprint_scheme"] in KEYED_SCHEMES:
+            require_key(bytes(columns["fingerprint"]))  # Otherwise nobody can tell whose response this is.
+        headers, body = columns["response_headers"], columns["response_body"]
+        response = read_response(columns["id"], columns["response_status"], headers, body)
+    if columns["steps"] is None:
+        return response, None
+    from ..core.progress import Progress  # A worker without operations does not load their codec.
+
+    documents = read_progress(columns["id"], columns["operation"], columns["parameters"], columns["steps"])
+    return response, Progress.from_documents(columns["operation"], *documents)

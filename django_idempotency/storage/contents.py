@@ -1,4 +1,7 @@
-"""The columns that hold the data of a project. Each store writes and reads them here, encrypted or plain.
+"""The columns that hold the data of a project. Each store writes and reads them here.
+
+A response is always encrypted. The progress of an operation is so only under ENCRYPTION_KEYS: SECRET_KEY may be
+replaced without a fallback, and a payment that was charged must still finish.
 
 An encrypted JSON column is ``[{"encrypted": base64}]``, which no plain one can be. A worker on version 0.1.0 can read
 neither such headers nor the outline of a step. So it refuses the record, whatever the scheme of its fingerprint is.
@@ -21,8 +24,6 @@ if TYPE_CHECKING:
 
 def write_response(id: UUID, response: RecordedResponse) -> tuple[Any, bytes | None]:
     """Return the columns ``response_headers`` and ``response_body``."""
-    if not current().ENCRYPTION_KEYS:
-        return response.headers, response.body
     place = f"{id} {response.status:d}"
     body = None if response.body is None else encrypt(response.body, bound_to=f"{place} body")
     return _encrypt_json(response.headers, f"{place} headers"), body

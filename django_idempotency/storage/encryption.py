@@ -1,4 +1,4 @@
-"""Encrypt values with AES-256-GCM under the setting ENCRYPTION_KEYS.
+"""Encrypt values with AES-256-GCM under the setting ENCRYPTION_KEYS, or else under SECRET_KEY.
 
 An encrypted value consists of a mark, the id of its key, a salt, a nonce, and the ciphertext with its tag.
 """
@@ -6,11 +6,16 @@ An encrypted value consists of a mark, the id of its key, a salt, a nonce, and t
 from __future__ import annotations
 
 import os
+from functools import cache
 from struct import Struct
+from typing import TYPE_CHECKING
 
 from ..conf import current
 from ..core.encryption_keys import ID_SIZE, EncryptionKey
 from ..core.errors import LoggableError
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 _MARK = b"\0enc1"
 _SALT_SIZE, _NONCE_SIZE = 16, 12
@@ -25,19 +30,28 @@ class CannotDecrypt(LoggableError):
     """The encryption key of a stored value is not listed, or the value is damaged."""
 
 
+class MissingSecret(CannotDecrypt):
+    """The encryption key of a stored value is not listed."""
+
+
 def encrypt(data: bytes, *, bound_to: str) -> bytes:
-    """Return ``data`` encrypted under the first key, or as it is if the setting is off.
+    """Return ``data`` encrypted under the first key.
 
     :param bound_to: names the place of the value. It cannot be decrypted for any other.
     """
-    if not (keys := current().ENCRYPTION_KEYS):
-        return data
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
+    key = current().first_key
     salt = os.urandom(_SALT_SIZE)
     nonce = os.urandom(_NONCE_SIZE)
-    head = _HEAD.pack(_MARK, keys[0].id, salt, nonce)
-    return head + AESGCM(keys[0].derive_cipher_key(salt)).encrypt(nonce, data, head + bound_to.encode())
+    head = _HEAD.pack(_MARK, key.id, salt, nonce)
+    return head + _import_cipher()(key.derive_cipher_key(salt)).encrypt(nonce, data, head + bound_to.encode())
+
+
+@cache
+def _import_cipher() -> type[AESGCM]:
+    """A process that never meets a key starts faster without the library."""
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    return AESGCM
 
 
 def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
@@ -53,12 +67,11 @@ def decrypt(data: bytes, *, bound_to: str, may_be_plain: bool = True) -> bytes:
         raise CannotDecrypt(_DAMAGED)
     head, ciphertext = data[: _HEAD.size], data[_HEAD.size :]
     _, key_id, salt, nonce = _HEAD.unpack(head)
-    key = require_key(key_id)  # Before the imports: a process without keys may lack the library.
     from cryptography.exceptions import InvalidTag
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+    cipher = _import_cipher()(require_key(key_id).derive_cipher_key(salt))
     try:
-        return AESGCM(key.derive_cipher_key(salt)).decrypt(nonce, ciphertext, head + bound_to.encode())
+        return cipher.decrypt(nonce, ciphertext, head + bound_to.encode())
     except InvalidTag:
         raise CannotDecrypt(_DAMAGED) from None
 
@@ -71,12 +84,12 @@ def read_key_id(beginning: bytes) -> bytes | None:
 def require_key(made: bytes) -> EncryptionKey:
     """Return the listed key with whose id ``made`` begins, as a keyed fingerprint does.
 
-    :raises CannotDecrypt: there is none.
+    :raises MissingSecret: there is none.
     """
-    keys: tuple[EncryptionKey, ...] = current().ENCRYPTION_KEYS or ()
-    for key in keys:
+    for key in current().all_keys:
         if made.startswith(key.id):
             return key
-    raise CannotDecrypt(
-        f"the encryption key with the id {made[:ID_SIZE].hex()} is missing; add it to IDEMPOTENCY['ENCRYPTION_KEYS']"
+    raise MissingSecret(
+        f"the encryption key with the id {made[:ID_SIZE].hex()} is missing; add the former SECRET_KEY to "
+        "SECRET_KEY_FALLBACKS, or the former secret to IDEMPOTENCY['ENCRYPTION_KEYS']"
     )

@@ -20,7 +20,7 @@ from django.db import connections
 from django.db.models import Case, F, Q, QuerySet, Value, When
 from django.db.models.functions import Greatest
 
-from ..core.fingerprint import SCHEME
+from ..core.fingerprint import PLAIN_SCHEME
 from ..core.scope import WITHOUT_KEY, endpoint_of
 from ..discovery.endpoints import find_webhook_endpoints
 from ..models import IdempotencyKey
@@ -153,4 +153,4 @@ def _is_comparable(record: Any, webhooks: set[str]) -> bool:
     """Only clients make keys. Events and converted records may differ although their fingerprints are equal."""
     endpoint = unquote(endpoint_of(record.scope))
     is_of_client = not endpoint.endswith(":RUN") and not record.scope.startswith(f"{WITHOUT_KEY} ")
-    return is_of_client and endpoint not in webhooks and record.fingerprint_scheme >= SCHEME
+    return is_of_client and endpoint not in webhooks and record.fingerprint_scheme >= PLAIN_SCHEME

@@ -11,7 +11,7 @@ from uuid import UUID, uuid4
 from django.db import connections
 from django.db.models import F
 
-from ..claims.claiming import KeyedRequest
+from ..claims.keyed_request import KeyedRequest
 from ..conf import current
 from ..core.errors import OutcomeUnknown
 from ..core.fingerprint import Content, JsonBody

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 
-from ...claims.claiming import KeyedRequest
+from ...claims.comparing import list_fingerprints
+from ...claims.keyed_request import KeyedRequest
 from ...core.canonical import canonical_json, parse_exactly
-from ...core.fingerprint import SCHEME_OF_FORMAT_1, Content, FingerprintRules, JsonBody, fingerprint
-from .fingerprints import fingerprint_of_format_1
+from ...core.fingerprint import Content, FingerprintRules, JsonBody
+from ...storage.encryption import MissingSecret
 
 
 def contents_of_recipes(content: Content) -> Iterator[Content]:
@@ -24,6 +25,7 @@ def contents_of_recipes(content: Content) -> Iterator[Content]:
 
 def is_same_delivery(request: KeyedRequest, recorded: bytes, scheme: int, rules: FingerprintRules) -> bool:
     """Return whether a recipe has made the fingerprint of this very delivery."""
-    if scheme == SCHEME_OF_FORMAT_1:
-        return any(fingerprint_of_format_1(request.origin, each, rules) == recorded for each in request.equivalents())
-    return any(fingerprint(each, rules) == recorded for each in request.equivalents())
+    try:
+        return recorded in list_fingerprints(scheme, recorded, request, request.equivalents(), rules)
+    except MissingSecret:
+        return True  # In doubt, an event is not handled twice.

@@ -6,17 +6,21 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 
-from ...claims.claiming import KeyedRequest, database_for
+from ...claims.claiming import database_for
+from ...claims.keyed_request import KeyedRequest
+from ...core.errors import ResponseNotStored
 from ...core.fingerprint import Content
 from ...core.keys import record_id
 from ...core.policy import ResolvedPolicy
 from ...core.scope import build_scope, endpoint_of
+from ...core.states import RecordedResponse
 from ...models import IdempotencyKey
 from ...storage.dialects import Now
 from ...webhooks import WebhookScope
 from ..bodies import call_and_rewind
+from ..responses import replay
 
 
 def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolicy) -> KeyedRequest:
@@ -38,6 +42,14 @@ def as_delivery(keyed: KeyedRequest, request: HttpRequest, policy: ResolvedPolic
         if is_same_delivery(keyed, bytes(recorded), scheme, policy.fingerprint):
             return replace(keyed, scope=shared)
     return keyed
+
+
+def replay_delivery(recorded: RecordedResponse, policy: ResolvedPolicy, request: HttpRequest) -> HttpResponse:
+    """An event is handled even if its response is not kept. After a 410, the provider would go on, or stop the hook."""
+    try:
+        return replay(recorded, policy, request)
+    except ResponseNotStored:
+        return replay(RecordedResponse(recorded.status, (), b""), replace(policy, body_codec=None), request)
 
 
 def _list_former_contents(whole: Content) -> Iterator[Content]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from django.conf import settings
 from django.http import HttpRequest
 
-from ...claims.claiming import KeyedRequest
+from ...claims.keyed_request import KeyedRequest
 from ...core.scope import escape_principal
 from ...notices import warn_once
 from ...scopes import by_credential, by_user_or_session

@@ -13,7 +13,8 @@ from django.urls import path
 from django_idempotency import IdempotencyMode, IdempotencyPolicy
 from django_idempotency.claims import renewal
 from django_idempotency.claims.claim import HandlerResult
-from django_idempotency.claims.claiming import KeyedRequest, claim_key
+from django_idempotency.claims.claiming import claim_key
+from django_idempotency.claims.keyed_request import KeyedRequest
 from django_idempotency.conf import current
 from django_idempotency.core.fingerprint import Content, EmptyBody
 from django_idempotency.core.keys import record_id

@@ -1,0 +1,105 @@
+"""Make the stored fingerprint of a request, and tell whether a record belongs to that request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NoReturn
+
+from ..conf import current
+from ..core.canonical import parse_exactly
+from ..core.errors import KeyReused, StoreUnavailable, build_key_reused
+from ..core.fingerprint import (
+    KEYED_SCHEME,
+    PLAIN_SCHEME,
+    SCHEME_OF_FORMAT_1,
+    SCHEME_OF_TOMBSTONES,
+    SCHEME_WITH_SENDER,
+    Content,
+    FingerprintRules,
+    JsonBody,
+    MultipartBody,
+    OpaqueBody,
+    fingerprint,
+)
+from ..core.senders import add_sender, list_selections
+from ..core.states import ClaimRow, Record
+from ..storage.encryption import require_key
+from .keyed_request import KeyedRequest
+
+
+def make_fingerprint(request: KeyedRequest, rules: FingerprintRules) -> bytes:
+    """Return the fingerprint of scheme ``SCHEME_WITH_SENDER``."""
+    digest = add_sender(fingerprint(request.content, rules), request.compared_sender)
+    return current().first_key.key_fingerprint(digest)
+
+
+def check_same_request(record: Record, row: ClaimRow, request: KeyedRequest, rules: FingerprintRules) -> None:
+    """Check that the record belongs to this request, by the scheme that it was made with.
+
+    :raises KeyReused: it belongs to a request with other content, which may have taken effect.
+    :raises CannotDecrypt: the secret of its fingerprint is gone.
+    :raises StoreUnavailable: the two cannot be compared for another reason.
+    """
+    scheme = record.fingerprint_scheme
+    if scheme == SCHEME_OF_TOMBSTONES:
+        _refuse_expired()
+    if (record.scope, record.key) != (row.scope, row.key):
+        raise StoreUnavailable(f"{record.id} belongs to another scope and key")
+    if record.is_vacant or (scheme, record.fingerprint) == (row.fingerprint_scheme, row.fingerprint):
+        return
+    if record.fingerprint not in list_fingerprints(scheme, record.fingerprint, request, _contents_of(request), rules):
+        raise build_key_reused(is_unfinished=record.response is None, exact_part=_name_exact_part(request, rules))
+
+
+def list_fingerprints(
+    scheme: int, recorded: bytes, request: KeyedRequest, contents: Iterable[Content], rules: FingerprintRules
+) -> Iterator[bytes]:
+    """Return the fingerprints that these contents would have had in the place of ``recorded``.
+
+    :raises CannotDecrypt: its secret is gone.
+    """
+    if scheme == SCHEME_OF_FORMAT_1:
+        from ..compat.records.fingerprints import fingerprint_of_format_1
+
+        return (fingerprint_of_format_1(request.origin, content, rules) for content in contents)
+    digests = (fingerprint(content, rules) for content in contents)
+    if scheme == PLAIN_SCHEME:
+        return digests
+    if scheme == SCHEME_WITH_SENDER:
+        # FINGERPRINT_IGNORES may have had another value then.
+        digests = (add_sender(digest, each) for digest in digests for each in list_selections(request.sender))
+    elif scheme != KEYED_SCHEME:
+        raise StoreUnavailable(f"its record was fingerprinted by a later version of the package (scheme {scheme})")
+    return map(require_key(recorded).key_fingerprint, digests)
+
+
+def _contents_of(request: KeyedRequest) -> Iterator[Content]:
+    yield request.content
+    yield from request.equivalents()
+
+
+def _refuse_expired() -> NoReturn:
+    """Refuse the key of a tombstone, with the status that format 1 gave it."""
+    error = KeyReused()
+    error.detail = "This key was used before, and its record has expired. Find out its outcome by other means."
+    raise error
+
+
+def _name_exact_part(request: KeyedRequest, rules: FingerprintRules) -> str | None:
+    """Return what is compared of the request by its bytes, in words for the client."""
+    if request.origin is None:
+        return None  # A function has arguments, and no body.
+    body = request.content.body
+    if isinstance(body, OpaqueBody) or (isinstance(body, JsonBody) and not _is_valid_json(body)):
+        return "This body"
+    if isinstance(body, MultipartBody) and any(rules.counts(file.field) for file in body.files):
+        return "Each file in this body"
+    return None
+
+
+def _is_valid_json(body: JsonBody) -> bool:
+    try:
+        parse_exactly(body.raw)
+    except ValueError:
+        return False
+    return True

@@ -1,0 +1,46 @@
+"""What a claim knows of a request, or of the call of a function."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from time import monotonic
+
+from ..conf import current
+from ..core.fingerprint import Content
+from ..core.request_outcomes import RequestOutcome
+from ..core.senders import Sender
+
+
+@dataclass
+class KeyedRequest:
+    """A request with its key.
+
+    :param content: what a retry with the same key must repeat.
+    :param age: seconds since the client first sent the request, if it says so.
+    :param counted_as: the outcome to report if the request runs, instead of NEW.
+    :param origin: the request as a view gets it. An older fingerprint scheme may need more than ``content``.
+    :param equivalents: returns other contents that count as the same request. Called only if ``content`` differs from
+        what is recorded.
+    :param sender: what may choose the tenant of a request. A function has none.
+    """
+
+    scope: str
+    key: str
+    content: Content
+    age: float | None = None
+    counted_as: RequestOutcome | None = None
+    origin: object = field(default=None, repr=False)
+    equivalents: Callable[[], Iterable[Content]] = field(default=tuple, repr=False, kw_only=True)
+    sender: Sender = field(default=(), repr=False, kw_only=True)
+    arrived_at: float = field(default_factory=lambda: monotonic())  # noqa: PLW0108 - freezegun replaces the name
+
+    @property
+    def present_age(self) -> float:
+        """The age including time spent waiting here, during which the record may have expired. 0 if unknown."""
+        return 0.0 if self.age is None else self.age + monotonic() - self.arrived_at
+
+    @property
+    def compared_sender(self) -> Sender:
+        ignored = current().FINGERPRINT_IGNORES
+        return tuple(part for part in self.sender if part[0] not in ignored) if ignored else self.sender

@@ -1,0 +1,27 @@
+"""The sender of a request: what may choose its tenant, apart from its content.
+
+It is part of the fingerprint, and not of the scope. So a retry whose sender differs gets 422, and never runs again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from itertools import combinations
+from typing import TypeAlias
+
+PARTS = HOST, TENANT, TENANT_HEADERS, CREDENTIAL = "host", "tenant", "tenant_headers", "credential"
+
+Sender: TypeAlias = tuple[tuple[str, str], ...]
+"""The name and the value of each part that is compared, in the order of ``PARTS``."""
+
+
+def add_sender(digest: bytes, sender: Sender) -> bytes:
+    """Return what is keyed for a stored fingerprint. It is part of the stored format."""
+    return digest + json.dumps(sender).encode()
+
+
+def list_selections(sender: Sender) -> Iterator[Sender]:
+    """Yield the sender, and then without each choice of its parts."""
+    for size in range(len(sender), -1, -1):
+        yield from combinations(sender, size)
