@@ -215,9 +215,6 @@ SETTINGS: dict[str, Setting] = {
         "Pass the result of an operation through the renderer of its view, which may add an envelope or rename fields. "
         "With False, the client gets the result as it was recorded, in plain JSON.",
     ),
-    "WARN_OF_SECRETS": _policy(
-        "warn_of_secrets", True, 'Log a warning if a response with a field such as "token" is stored in clear text.'
-    ),
     "PROBLEM_BASE_URI": Setting(
         None,
         text,

@@ -26,7 +26,6 @@ from django.utils.encoding import force_str
 from django.utils.module_loading import import_string
 
 from .internals.django.requests import would_authenticate
-from .notices import warn_once
 
 __all__ = ["by_credential", "by_user", "by_user_or_session", "name_user", "remember_guest"]
 
@@ -268,15 +267,6 @@ GENERIC = (None, by_user, by_credential)
 """The values of ``scope`` that know nothing of the project, such as its tenants."""
 
 
-def caller_of(request: Any) -> str | None:
-    """Return the principal if neither the policy nor the settings name a ``scope``."""
-    credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
-    if credential is not None and not _is_renewed(credential) and not name_application(request):
-        _warn_if_shared(credential.__class__)
-    del credential  # The look-up of the user may fail, and the report of that error would show it.
-    return by_user(request)
-
-
 def name_lasting_credential(request: Any) -> str:
     """Return which API key or OAuth application sends the request, or "" for a token that its client renews."""
     credential: Any = None if would_authenticate(request, "auth") else getattr(request, "auth", None)
@@ -342,18 +332,6 @@ def _is_one_per_user(credential: Any) -> bool:
     fields = credential._meta.get_fields() if issubclass(credential, Model) else ()  # noqa: SLF001 - documented
     users = [each.related_model for each in fields if each.one_to_one and each.related_model]
     return any(user._meta.label == settings.AUTH_USER_MODEL for user in users)  # noqa: SLF001
-
-
-def _warn_if_shared(credential: Any) -> None:
-    if not _is_one_per_user(credential):
-        warn_once(
-            "endpoints with the default scope",
-            "Several credentials (%s) can belong to one user, and then share idempotency keys and responses. If they "
-            "are different callers that never renew theirs, set IDEMPOTENCY['SCOPE'] to by_credential of "
-            "django_idempotency.scopes, otherwise to by_user. Applications that act for a user by OAuth need a scope "
-            "of their own.",
-            credential.__name__,
-        )
 
 
 def _is_access_token(row: Model) -> bool:

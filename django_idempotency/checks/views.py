@@ -13,13 +13,12 @@ from django.db import router
 from django.utils.module_loading import import_string
 
 from ..conf import current
-from ..core.policy import IdempotencyPolicy, ResolvedPolicy
+from ..core.policy import ResolvedPolicy
 from ..core.states import IdempotencyMode
 from ..discovery.plain import has_unreached_protection
 from ..discovery.protections import drf_inspection, ninja_inspection, protections_of, resolve_policy
 from ..discovery.views import Protection, ViewInUse
 from ..http.layers import dotted_path
-from ..http.special_cases.tenants import ADVICE
 from ..scopes import GENERIC, by_user_or_session, have_tenants_schemas, written_to
 from .ids import build_message
 from .policies import alias_of
@@ -217,27 +216,16 @@ def _has_authentication_middleware() -> bool:
 
 
 def check_tenants(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
-    """Check that tenants do not share keys.
-
-    If each tenant has a schema, users of two tenants can have the same id. If hosts are tenants, a user may have two.
-    """
-    schemas = have_tenants_schemas()
-    if not (schemas or _distinguishes_hosts()):
+    """Check that tenants with a schema each do not share keys."""
+    if not have_tenants_schemas():
         return
-    for protection, policy in _with_generic_scope(protections):
-        if schemas:
-            yield build_message(
-                "E024",
-                "Users of two tenants can have the same id, and would share their keys and responses.",
-                "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user.",
-                protection.view,
-            )
-        elif not _compares_host(policy):
-            yield _warn_of_hosts(protection.view)
-    defaults = current().resolve(IdempotencyPolicy())
-    # More protected views may be in the URLconfs of the hosts, where no check looks.
-    if not schemas and _has_other_urlconfs() and defaults.scope in _WITHOUT_TENANT and not _compares_host(defaults):
-        yield _warn_of_hosts("IDEMPOTENCY")
+    for protection, _policy in _with_generic_scope(protections):
+        yield build_message(
+            "E024",
+            "Users of two tenants can have the same id, and would share their keys and responses.",
+            "Set IDEMPOTENCY['SCOPE'] to a callable(request) -> str that returns tenant and user.",
+            protection.view,
+        )
 
 
 def check_derived_keys(protections: Sequence[Protection]) -> Iterator[CheckMessage]:
@@ -261,33 +249,6 @@ def _with_generic_scope(protections: Sequence[Protection]) -> Iterator[tuple[Pro
         policy = resolve_policy(protection)
         if isinstance(policy, ResolvedPolicy) and not protection.own_scope and policy.scope in _WITHOUT_TENANT:
             yield protection, policy
-
-
-def _compares_host(policy: ResolvedPolicy) -> bool:
-    return "host" in policy.fingerprint.headers
-
-
-def _warn_of_hosts(where: str) -> CheckMessage:
-    return build_message(
-        "W042",
-        "The project distinguishes hosts, and these keys do not. If hosts are tenants, a user could get the response "
-        "of one tenant on the host of another.",
-        f"{ADVICE} If all hosts are one service, silence this check.",
-        where,
-    )
-
-
-def _has_other_urlconfs() -> bool:
-    return hasattr(django_settings, "ROOT_HOSTCONF")
-
-
-def _distinguishes_hosts() -> bool:
-    """Ask only the settings. What a middleware does shows in requests: see ``http.special_cases.tenants``."""
-    has_sites = apps.is_installed("django.contrib.sites") or _SITES in django_settings.MIDDLEWARE
-    return _has_other_urlconfs() or (has_sites and not getattr(django_settings, "SITE_ID", None))
-
-
-_SITES = "django.contrib.sites.middleware.CurrentSiteMiddleware"
 
 
 def check_shared_names(protections: Sequence[Protection]) -> Iterator[CheckMessage]:

@@ -105,7 +105,6 @@ class IdempotencyPolicy:
     :param allow_anonymous: if True, an anonymous request runs unprotected instead of getting 403 anonymous-scope. A
         request is anonymous if its caller is not authenticated and ``scope`` returns no owner. In PHASED mode the
         request is still refused, because a retry would call the other system again.
-    :param warn_of_secrets: log a warning if a response with a field such as ``token`` is stored in clear text.
     :param require_uuid: refuse a key that is not a UUID (400 malformed-key). The setting REQUIRE_UUID skips webhooks
         and views with their own ``key``. To require a UUID there, set this field.
     :param duplicates_wait: in LEASED and PHASED mode, let a duplicate wait for the response of the first request,
@@ -135,7 +134,6 @@ class IdempotencyPolicy:
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool | None = None
-    warn_of_secrets: bool | None = None
     require_uuid: bool | None = None
     duplicates_wait: bool | None = None
     rollback_on_exception: bool | None = None
@@ -246,7 +244,6 @@ class ResolvedPolicy:
     compact: bool | None = None
     verify: Callable[[Any], bool | Awaitable[bool]] | None = field(default=None, repr=False)
     allow_anonymous: bool = False
-    warn_of_secrets: bool = True
     require_uuid: bool = False
     duplicates_wait: bool | None = None
     rollback_on_exception: bool = False
@@ -421,7 +418,6 @@ FIELD_VALIDATORS: dict[str, Callable[[str, object], Any]] = {
     "compact": boolean,
     "verify": _validate_verifier,
     "allow_anonymous": boolean,
-    "warn_of_secrets": boolean,
     "require_uuid": boolean,
     "duplicates_wait": boolean,
     "rollback_on_exception": boolean,

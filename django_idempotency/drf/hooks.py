@@ -18,7 +18,7 @@ from ..core.policy import IdempotencyPolicy, ResolvedPolicy
 from ..http.problems import problem_response
 from ..http.requests import read_content, read_key
 from ..internals.rest_framework import django_request
-from ..scopes import by_user, caller_of
+from ..scopes import by_user
 
 if TYPE_CHECKING:
     _Base = APIView
@@ -57,7 +57,7 @@ class Hooks(_Base):
 
     def get_idempotency_scope(self, request: Request, policy: ResolvedPolicy) -> str | None:
         """Return the name of the caller who owns the key. If that name is empty or None, the request is refused."""
-        return (policy.scope or caller_of)(request)
+        return (policy.scope or by_user)(request)
 
     def get_idempotency_fingerprint(self, request: Request, policy: ResolvedPolicy) -> Content:
         """Return the content of the request that is compared. A retry with other content gets 422."""

@@ -36,9 +36,7 @@ from .recording import render_and_classify
 from .responses import build_response, replace_result
 from .results import Render, render_result, warn_if_redirect_is_lost
 from .special_cases.guests import delay_session_deletion, keep_former_name
-from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
-from .special_cases.tenants import warn_if_tenants_share_keys
 
 logger = logging.getLogger("django_idempotency")
 
@@ -91,7 +89,6 @@ def run_once(plan: Plan, adapter: FrameworkAdapter) -> Lifecycle:
         adapter.session.after_commit(response.status_code)
     if operation_response is None:
         return response
-    warn_if_secret(plan.endpoint, operation_response, claim)
     sealed = build_response(operation_response, adapter.request)
     warn_if_redirect_is_lost(response, sealed, plan.endpoint)
     return adapter.put_result(response, render_result(sealed, adapter.render, plan.endpoint))
@@ -191,7 +188,6 @@ class FrameworkAdapter(Reader):
                 "The handler is called in another thread, so its writes would not commit with the record of its key. "
                 "Start the thread in a plain mixin in front of IdempotencyMixin."
             )
-        warn_if_tenants_share_keys(plan, self.request, keyed)
         self.scope_and_key = keyed.scope, keyed.key
         if hasattr(self.request, "session"):  # Checked for each request, because authentication may add it.
             self.session = SessionKeeper(self.request)

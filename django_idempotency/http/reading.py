@@ -35,7 +35,6 @@ from ..scopes import (
     advise_scope,
     by_user,
     by_user_or_session,
-    caller_of,
     is_authenticated,
     is_login_token,
     name_application,
@@ -69,7 +68,7 @@ class Reader:
         return read_key(self.request, policy.key, self.view_request)
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
-        return (policy.scope or caller_of)(self.request)
+        return (policy.scope or by_user)(self.request)
 
     def has_scope_hook(self) -> bool:
         """Return whether a method of the project names the caller, whatever the scope of the policy is."""

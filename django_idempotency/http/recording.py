@@ -23,7 +23,6 @@ from ..transactions.errors import transient_cause
 from .plan import Plan
 from .responses import discard
 from .special_cases.forms import find_form_errors
-from .special_cases.secrets import warn_if_secret
 from .special_cases.sessions import SessionKeeper
 from .special_cases.streams import capture_stream
 
@@ -65,7 +64,6 @@ def render_and_classify(
         if session and final.status_code < 500:  # as SessionMiddleware decides
             session.save_with_effect()
         recorded = _capture(plan, represent(final) if represent else final, claim)
-        warn_if_secret(plan.endpoint, recorded, claim)
         if needs_middleware and recorded.body is not None:
             recorded = replace(recorded, headers=(*recorded.headers, PROCESSED))
         if exception is not None and final.status_code < 400:

@@ -16,10 +16,9 @@ from django.test.utils import isolate_apps
 
 from django_idempotency import scopes
 from django_idempotency.models import IdempotencyKey
-from django_idempotency.notices import forget_warnings
-from django_idempotency.scopes import by_credential, by_user, caller_of, schema_of_tenant
+from django_idempotency.scopes import by_credential, by_user, schema_of_tenant
 from django_idempotency.support.display import describe_caller
-from tests.support.sites.user_models import ApiKey, Customer, Member, PartnerKey, Seat, Staff, Subject
+from tests.support.sites.user_models import ApiKey, Customer, Member, Seat, Staff, Subject
 
 
 def request(user, auth=None):
@@ -153,16 +152,6 @@ def test_a_session_or_a_web_token_counts_for_its_user():
     token = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiI3In0.c2lnbmVk"
     credentials = (None, SessionBase(), {"sub": "7"}, token, token.encode())
     assert {by_credential(request(User(pk=7), each)) for each in credentials} == {"auth.user:7"}
-
-
-@pytest.mark.parametrize("key", [ApiKey(pk="secret"), PartnerKey(pk="secret"), "secret"])
-def test_whoever_lets_them_share_a_scope_is_told_once(caplog, key):
-    forget_warnings()
-    caplog.clear()
-    for _ in range(2):
-        assert caller_of(request(User(pk=7), key)) == "auth.user:7"
-    (record,) = caplog.records
-    assert "by_credential" in record.message
 
 
 @pytest.mark.parametrize(

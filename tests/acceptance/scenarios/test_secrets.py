@@ -23,7 +23,7 @@ from django_idempotency.core.states import RecordedResponse
 from django_idempotency.functions import once
 from django_idempotency.http.bodies import read_body
 from django_idempotency.operations import operation
-from django_idempotency.scopes import by_credential, caller_of
+from django_idempotency.scopes import by_credential, by_user
 from django_idempotency.storage.portable import PortableStore
 from django_idempotency.storage.postgres import PostgresStore
 from example_project.payments.models import Transfer
@@ -229,7 +229,7 @@ def test_the_report_of_an_outage_does_not_show_the_fingerprint(monkeypatch):
     assert SECRET.format(7) not in shown
 
 
-@pytest.mark.parametrize("scope", [by_credential, caller_of])
+@pytest.mark.parametrize("scope", [by_credential, by_user])
 def test_a_report_does_not_show_the_api_key_of_a_user_who_cannot_be_looked_up(rf, scope):
     request = rf.post("/")
     request.auth, request.user = SECRET.format(7), SimpleLazyObject(lambda: 1 / 0)

@@ -81,37 +81,16 @@ class TestProjects:
             settings.DATABASES.get("other", {})["ENGINE"] = settings.DATABASES["default"]["ENGINE"]
 
     def test_each_policy_of_a_view_with_two_urls_is_judged(self, of_views, settings):
-        settings.MIDDLEWARE = [*settings.MIDDLEWARE, "django.contrib.sites.middleware.CurrentSiteMiddleware"]
+        settings.TENANT_MODEL = "customers.Client"
         scoped = ProtectedView.as_view(idempotency_policy=IdempotencyPolicy(scope=by_header))
         optional = ProtectedView.as_view(idempotency_policy=IdempotencyPolicy(required=False))
         (message,) = of_views(scoped, optional, ProtectedView.as_view())
-        assert ids([message]) == {"W042"}
+        assert ids([message]) == {"E024"}
 
-    def test_hosts_whose_views_are_in_other_urlconfs(self, of_views, settings):
-        assert of_views() == []
+    def test_several_hosts_need_no_scope_of_their_own(self, of_views, settings):
         settings.ROOT_HOSTCONF = "shop.hosts"
-        assert ids(of_views(idempotent_view(scope=by_header)(plain_view))) == {"W042"}
-        settings.IDEMPOTENCY = {"FINGERPRINT": FingerprintRules(headers=["Host"])}
-        assert of_views() == []
-
-    @pytest.mark.parametrize(
-        "how",
-        [
-            {"ROOT_HOSTCONF": "shop.hosts"},
-            {"MIDDLEWARE": ["django.contrib.sites.middleware.CurrentSiteMiddleware"]},
-            {"INSTALLED_APPS": ["django.contrib.sites"]},
-        ],
-    )
-    def test_hosts_that_may_be_tenants(self, of_views, settings, monkeypatch, how):
-        # The admin of an app that is installed here would register its models for all later tests.
-        monkeypatch.setattr(admin, "autodiscover", lambda: None)
-        view = ProtectedView.as_view()
-        assert of_views(view) == []
-        for name, value in how.items():
-            setattr(settings, name, value if isinstance(value, str) else [*getattr(settings, name), *value])
-        assert ids(of_views(view)) == {"W042"}
-        settings.IDEMPOTENCY = {"FINGERPRINT": FingerprintRules(headers=["Host"])}
-        assert of_views(view) == []
+        settings.MIDDLEWARE = [*settings.MIDDLEWARE, "django.contrib.sites.middleware.CurrentSiteMiddleware"]
+        assert of_views(ProtectedView.as_view()) == []
 
     def test_operations_of_tenants_with_a_database_each(self, of_views, settings, add_database):
         def found(**fields):
