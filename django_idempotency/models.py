@@ -12,6 +12,8 @@ from .core.causes import Reason, read_reason, write_reason
 from .core.request_outcomes import ENDPOINT_LENGTH
 from .core.states import State
 
+__all__ = ["IdempotencyKey", "StagedTask"]
+
 
 class _ReasonField(models.TextField):
     """Keeps the cause in front of a reason, and out of the text that programs and people read."""

@@ -244,7 +244,11 @@ class TransactionalClaim(Claim):
         return True
 
     def _is_intact(self) -> bool:
-        return not self.transactions.find_broken() and self._find_faulty_alias() is None
+        if self.transactions.find_broken() or self._find_faulty_alias() is not None:
+            return False
+        # MariaDB shows a lost connection only when it is asked. For the key's own, the seal does that.
+        others = [block.connection for block in self.transactions.blocks.values() if block is not self.block]
+        return not any(map(has_lost_connection, others))
 
     def _undo(self, error: BaseException | None = None) -> None:
         """Undo the view's writes, so that an exception handler or the seal can use the transaction."""

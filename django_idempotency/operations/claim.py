@@ -271,11 +271,11 @@ class PhasedClaim(Claim):
         self.handled_before_phase = sys.exc_info()[1]
         try:
             with self._committing(what, is_recorded):
-                self.writes = Writes([connections[self.store.alias]])
+                self.writes = writes = Writes([connections[self.store.alias]])
                 try:
                     yield
                 finally:
-                    self.writes.stop()
+                    writes.stop()
                 self._require_intact()  # A codec is project code too, and may have broken the transaction.
                 store_held_work(self.transactions)
         finally:

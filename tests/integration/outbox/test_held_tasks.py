@@ -9,8 +9,11 @@ from celery import chain, chord, group
 from celery.exceptions import Ignore, Retry, TimeoutError as ResultTimeout
 from django.contrib.auth.models import Group
 from django.db import IntegrityError, connection, transaction
+from django.db.models.signals import post_save
 from django.http import HttpResponse
 from django.test.utils import CaptureQueriesContext
+from django.urls import path
+from django.utils.deprecation import MiddlewareMixin
 from kombu.exceptions import EncodeError
 
 from django_idempotency import IdempotencyMode
@@ -139,6 +142,38 @@ def test_a_task_of_an_except_block_survives_the_rollback_of_a_block_of_the_view(
 
     sent_in_view(shop, act, status=status)
     assert shop.sent == ["alert"]
+
+
+def test_a_task_of_get_or_create_is_dropped_with_its_row(shop):
+    def greet(**_):
+        shop.notify.delay("welcome")
+
+    post_save.connect(greet, sender=Group)
+    shop.post(lambda: Group.objects.get_or_create(name="new"), status=500)
+    post_save.disconnect(greet, sender=Group)
+    assert (shop.sent, Group.objects.count()) == ([], 0)
+
+
+class CrashAlert(MiddlewareMixin):
+    shop = None
+
+    def process_exception(self, request, exception):
+        Group.objects.create(name="crash")
+        self.shop.notify.delay("alert")
+
+
+def test_a_middleware_sends_one_alert_of_a_crash(shop, settings, client, monkeypatch):
+    @idempotent_view(scope=lambda request: "ann", endpoint="shop.crash")
+    def crash(request):
+        shop.write()
+        raise LookupError
+
+    monkeypatch.setattr(CrashAlert, "shop", shop)
+    settings.MIDDLEWARE = [f"{__name__}.CrashAlert"]
+    settings.ROOT_URLCONF = type("Site", (), {"urlpatterns": [path("", crash)]})
+    with pytest.raises(LookupError):
+        client.post("/", headers={"Idempotency-Key": "k"})
+    assert (shop.sent, [*Group.objects.values_list("name", flat=True)]) == (["alert"], ["crash"])
 
 
 def test_in_a_broken_transaction_only_the_task_of_an_except_block_is_sent(shop):

@@ -162,14 +162,18 @@ def test_the_log_tells_of_a_failed_login_that_could_not_be_recorded_again(serve,
             raise error
 
     user_login_failed.connect(write_row)
-    status = serve(user=ann, post=pay_out)().status_code
+    status = serve({"rollback_on_exception": True}, ann, post=pay_out)().status_code
     user_login_failed.disconnect(write_row)
     assert (status, caplog.text.count("could not be recorded again.\n")) == (403, 1)
 
 
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
-@pytest.mark.parametrize(("follows_guide", "count"), [(True, 1), (False, 2)])
-def test_a_failed_login_is_counted_once_only_by_a_receiver_that_writes_no_row(serve, ann, mode, follows_guide, count):
+@pytest.mark.parametrize(
+    ("rolls_back", "follows_guide", "count"), [(False, False, 1), (True, True, 1), (True, False, 2)]
+)
+def test_after_a_rollback_a_failed_login_is_counted_once_only_by_a_receiver_that_writes_no_row(
+    serve, ann, mode, rolls_back, follows_guide, count
+):
     def pay_out(view, request):
         authenticate(request._request, username="ann", password="wrong")
         raise PermissionDenied
@@ -184,7 +188,7 @@ def test_a_failed_login_is_counted_once_only_by_a_receiver_that_writes_no_row(se
     if not follows_guide:
         user_login_failed.disconnect(recipe.count_failure)
     user_login_failed.connect(write_row)
-    status = serve({"mode": mode}, ann, post=pay_out)().status_code
+    status = serve({"mode": mode, "rollback_on_exception": rolls_back}, ann, post=pay_out)().status_code
     user_login_failed.disconnect(write_row)
     user_login_failed.disconnect(recipe.count_failure)
     assert (status, Group.objects.count(), cache.get("failures:ann")) == (403, 1, count)
