@@ -122,6 +122,8 @@ def test_of_two_senders_that_have_read_a_row_only_one_sends(shop):
 
 @pytest.mark.parametrize("is_alert", [False, True])
 def test_a_broker_that_is_down_loses_nothing_also_after_it_has_moved(shop, is_alert):
+    pytest.importorskip("redis")
+
     def act():
         shop.write()
         if not is_alert:

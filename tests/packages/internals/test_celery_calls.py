@@ -16,6 +16,7 @@ def record(app, **options):
 
 
 def test_a_call_is_recorded_without_a_subscription_to_its_result():
+    pytest.importorskip("redis")
     result, [message] = record(make_app(backend="redis://127.0.0.1:1"), ignore_result=False)
     assert (result.ignored, message["headers"]["ignore_result"]) == (False, False)
     assert message["headers"]["id"] == result.id
