@@ -121,7 +121,8 @@ class SingleKeyPages(DecisionPages):
         """Return the size alone: the body may be anybody's secret."""
         if key.response_body is None:
             return _("not kept")
-        size = len(key.response_body)
+        body = response_of(key).body  # The column is longer, by what the encryption adds.
+        size = len(key.response_body if body is None else body)
         return ngettext("%d byte", "%d bytes", size) % size
 
     @admin.display(description=gettext_lazy("response headers"))

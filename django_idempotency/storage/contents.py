@@ -14,9 +14,12 @@ from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from django.db.models import Case, Expression, When
+from django.db.models.functions import Length
+
 from ..conf import current
 from ..core.states import RecordedResponse
-from .encryption import decrypt, encrypt
+from .encryption import OVERHEAD, decrypt, encrypt
 
 if TYPE_CHECKING:
     from ..core.progress import Progress
@@ -37,6 +40,12 @@ def read_response(id: UUID, status: int, headers: Any, body: bytes | memoryview 
         headers = _decrypt_json(headers, f"{place} headers")
         body = None if body is None else decrypt(body, bound_to=f"{place} body", may_be_plain=False)
     return RecordedResponse(status, tuple((name, value) for name, value in headers), body)
+
+
+def measure_body() -> Expression:
+    """Return the SQL for the size of a body without its encryption."""
+    added = Case(When(response_headers__0__encrypted__isnull=False, then=OVERHEAD), default=0)
+    return Length("response_body") - added
 
 
 def write_progress(id: UUID, progress: Progress) -> tuple[Any, Any]:

@@ -22,6 +22,9 @@ _SALT_SIZE, _NONCE_SIZE = 16, 12
 _HEAD = Struct(f"{len(_MARK)}s{ID_SIZE}s{_SALT_SIZE}s{_NONCE_SIZE}s")
 _DAMAGED = "an encrypted value was changed, or belongs to another record; restore its row from a backup"
 
+OVERHEAD = _HEAD.size + 16
+"""The bytes that encryption adds to a value: the head, and the tag of GCM."""
+
 KEY_ID_END = len(_MARK) + ID_SIZE
 """How many bytes of a value :func:`read_key_id` needs."""
 

@@ -21,7 +21,6 @@ from django.contrib.auth import get_user_model
 from django.core.exceptions import FieldDoesNotExist, ValidationError
 from django.db import Error as DatabaseFailure, connections
 from django.db.models import Q, QuerySet
-from django.db.models.functions import Length
 
 from ..conf import current
 from ..core.keys import as_id, record_id
@@ -35,6 +34,7 @@ from ..scopes import name_user
 from ..storage.ages import claims_in_flight, with_ages
 from ..storage.backlog import find_by_open_call
 from ..storage.callers import of_scope
+from ..storage.contents import measure_body
 from ..transactions import sqlstates
 from ..transactions.errors import sqlstate
 from ..transactions.state import time_limit
@@ -233,4 +233,4 @@ def find_by_ids(alias: str, ids: Iterable[UUID]) -> list[Any]:
 
 
 def _with_details(keys: QuerySet[IdempotencyKey]) -> Any:
-    return with_ages(keys).annotate(response_size=Length("response_body"))
+    return with_ages(keys).annotate(response_size=measure_body())

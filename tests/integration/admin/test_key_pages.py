@@ -15,7 +15,9 @@ from django.urls import reverse
 from django.utils import timezone
 
 from django_idempotency.admin.keys import AT_MOST
+from django_idempotency.core.states import RecordedResponse
 from django_idempotency.models import IdempotencyKey
+from django_idempotency.storage.contents import write_response
 from tests.support.databases.records import claim as record, rows_read, seal_many, stale
 
 LIST = "/admin/django_idempotency/idempotencykey/"
@@ -165,6 +167,12 @@ class TestDetail:
         assert FINGERPRINT.hex() in page, "the fingerprint, by which a short secret in the request can be guessed"
         packed = sealed(response_body=b"\xff\x00")
         assert "2 bytes" in viewer.get(detail(packed)).content.decode()
+
+    def test_the_size_of_a_body_is_without_its_encryption(self, viewer):
+        pk = uuid4()
+        headers, body = write_response(pk, RecordedResponse(201, (), b"x" * 700))
+        key = sealed(id=pk, response_headers=headers, response_body=body)
+        assert "700 bytes" in viewer.get(detail(key)).content.decode()
 
     def test_a_response_that_a_sweeper_has_recorded_may_not_have_reached_the_customer(self, viewer):
         assert "if they have asked again since" in viewer.get(detail(sealed(attempts=2))).content.decode()
