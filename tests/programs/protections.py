@@ -55,7 +55,7 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
     "record of a refusal": (Edit("claims/failures.py", "if written is Written.EFFECT:", "if False:"),),
     "write without a statement": (Edit("transactions/writes.py", "if ids <= self._savepoints:", "if True:"),),
     "refused content": (Edit("claims/corrections.py", "if name == REFUSED_BEFORE:", "if False:"),),
-    "sender of a correction": (Edit("claims/claiming.py", "attempt.sender = request.sender", 'request.sender = ""'),),
+    "sender of a correction": (Edit("claims/claiming.py", "corrections.describe_corrector(request)", "()"),),
     "unsigned id of a webhook": (Edit("signatures.py", "if _has_two_ids(headers):\n            return False", "pass"),),
     "owner of a resumed key": (Edit("storage/backlog.py", " if token == owners[pk]]", "]"),),
     "lease of a resumed key": (
@@ -124,7 +124,18 @@ PROTECTIONS: dict[str, tuple[Edit, ...]] = {
         Edit("transactions/advisory_locks.py", "self._postponed.append((sql, params))", "pass"),
     ),
     "savepoint": (Edit("claims/atomic.py", "self.block.move(self.block.savepoint.undo)", "pass"),),
-    "fingerprint": (Edit("claims/claiming.py", "if record.fingerprint not in digests:", "if False:"),),
+    "fingerprint": (Edit("claims/comparing.py", "if record.fingerprint not in ", "if False and not "),),
+    "sender in the fingerprint": (Edit("core/senders.py", "digest + json.dumps(sender).encode()", "digest"),),
+    "encryption of responses": (
+        Edit(
+            "storage/contents.py",
+            'return _encrypt_json(response.headers, f"{place} headers"), body',
+            "return response.headers, response.body",
+        ),
+    ),
+    "410 for a missing secret": (
+        Edit("claims/claiming.py", "if record.response is not None and record.missing_secret:", "if False:"),
+    ),
     "principal in the scope": (
         Edit("core/scope.py", 'return f"{escape_principal(principal)} {endpoint}"', 'return f"x {endpoint}"'),
     ),

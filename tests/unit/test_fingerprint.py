@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from django_idempotency.core.fingerprint import (
-    SCHEME,
+    PLAIN_SCHEME,
     Content,
     EmptyBody,
     FileDigest,
@@ -77,7 +77,7 @@ def test_the_form_of_a_scheme_never_changes():
     )
     digest = fingerprint(request, FingerprintRules(headers=("X-Tenant",)))
     assert digest == hashlib.sha256(document.encode()).digest()
-    assert SCHEME == 1
+    assert PLAIN_SCHEME == 1
 
 
 # --- the parts of a request

@@ -118,7 +118,7 @@ def main():
         IDEMPOTENCY={"COUNTS": False},
         ROOT_URLCONF=__name__,
         ALLOWED_HOSTS=["testserver"],
-        SECRET_KEY=uuid4().hex,
+        SECRET_KEY="for tests",
     )
     django.setup()
     acts, threads = declare(), defaultdict(partial(ThreadPoolExecutor, 1))

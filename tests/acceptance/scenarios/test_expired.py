@@ -9,7 +9,7 @@ from itertools import chain, repeat
 import pytest
 from django.utils import timezone
 
-from django_idempotency.claims import claiming
+from django_idempotency.claims import keyed_request
 from django_idempotency.models import IdempotencyKey
 
 from .site import Handling, problem, records, rows
@@ -35,7 +35,7 @@ def test_a_retry_that_becomes_late_while_it_waits_is_refused(site, settings, mon
     headers = {"First-Sent": f"@{time.time() - 3500:.0f}"}
     assert site.send("at-once", headers=headers).status_code == 201
     clock = chain([0], repeat(200))  # at its arrival, and from then on
-    monkeypatch.setattr(claiming, "monotonic", lambda: next(clock))
+    monkeypatch.setattr(keyed_request, "monotonic", lambda: next(clock))
     assert problem(site.send("after-a-wait", headers=headers)) == "too-late"
 
 
@@ -44,7 +44,7 @@ def test_no_request_is_late_because_a_test_has_frozen_the_clock(site, settings, 
     """freezegun lets monotonic() count from 1970."""
     settings.IDEMPOTENCY = {"FIRST_SENT_HEADER": "First-Sent"}
     site.add(viewset(Handling(answers()), {"refuse_late": True}))
-    monkeypatch.setattr(claiming, "monotonic", time.time)
+    monkeypatch.setattr(keyed_request, "monotonic", time.time)
     assert site.send(headers={"First-Sent": f"@{time.time():.0f}"}).status_code == 201
 
 

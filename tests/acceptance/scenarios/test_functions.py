@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from datetime import date, datetime
 from decimal import Decimal
 from typing import NamedTuple
@@ -38,8 +39,10 @@ from django_idempotency.functions import once
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import Declined, NotStorable, operation
 from django_idempotency.retention import coverage, partitions
+from django_idempotency.storage.contents import write_response
 from django_idempotency.transactions.request import RequestTransactions
 from example_project.payments.models import Transfer
+from tests.support.databases.records import stored_response
 from tests.support.payments import invoices
 
 from .site import effect, records, rows
@@ -337,7 +340,8 @@ def test_a_result_that_was_too_large_to_record_is_not_made_again():
 def test_a_refusal_that_a_person_recorded_is_an_error():
     bill = declare(lambda order: None, "functions.refused")
     bill(7)
-    IdempotencyKey.objects.update(response_status=409)
+    headers, body = write_response(IdempotencyKey.objects.get().pk, replace(stored_response(), status=409))
+    IdempotencyKey.objects.update(response_status=409, response_headers=headers, response_body=body)
     with pytest.raises(Declined):
         bill(7)
 

@@ -12,6 +12,7 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency.drf import IdempotencyMixin
 from django_idempotency.models import IdempotencyKey
+from tests.support.databases.records import stored_response
 from tests.support.repository.recipes import run_recipe
 
 from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
@@ -68,7 +69,7 @@ def test_a_body_is_stored_compressed(site):
     site.add(viewset(Handling(answers()), {"body_codec": run_recipe("secrets.md", "COMPRESSED").COMPRESSED}))
     first = site.send()
     assert_replays(site.send(), first)
-    assert gzip.decompress(IdempotencyKey.objects.get().response_body) == first.content
+    assert gzip.decompress(stored_response().body) == first.content
 
 
 def test_only_the_headers_that_are_named_are_stored(site):
@@ -76,7 +77,7 @@ def test_only_the_headers_that_are_named_are_stored(site):
     site.add(viewset(Handling(answers(headers={"ETag": '"1"', "X-Token": "a secret"})), {}, idempotency_policy=policy))
     assert site.send()["X-Token"] == "a secret"
     assert site.send()["ETag"] == '"1"'
-    assert "a secret" not in str(IdempotencyKey.objects.get().response_headers)
+    assert "a secret" not in str(stored_response().headers)
 
 
 @pytest.mark.skipif("connection.vendor == 'sqlite'", reason="its triggers always report a violated constraint")

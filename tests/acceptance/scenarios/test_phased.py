@@ -21,6 +21,7 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
+from tests.support.databases.records import stored_response
 
 from .phased_helpers import _numbers, lapse, payment, put_up, three_lines
 from .site import BODY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
@@ -153,7 +154,7 @@ def test_a_body_is_stored_by_the_codec(site, outside):
     put_up(site, viewset, three_lines(payment(outside, body_codec=codec)), body_codec=codec)
     first = site.send()
     assert first.json()["amount"] == "1.10"
-    assert bytes(IdempotencyKey.objects.get().response_body) == first.content[::-1]
+    assert stored_response().body == first.content[::-1]
     assert unpacked == []
     assert_replays(site.send(), first)
 

@@ -19,6 +19,7 @@ from django_idempotency.operations import MisusedOperation, NotStorable
 from django_idempotency.recovery import sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from django_idempotency.storage.base import NEVER
+from tests.support.databases.records import stored_response
 from tests.support.payments.workshops import run_once
 
 from .phased_helpers import lapse, payment, put_up, three_lines
@@ -166,7 +167,7 @@ def test_one_declaration_of_codec_and_retention_is_enough(site, outside, way, is
         lapse()
         assert [swept.reason for swept in sweeping.sweep("default", limit=5)] == [""]
     replay, record = site.send(), IdempotencyKey.objects.get()
-    assert (replay.json()["amount"], replay.content) == ("1.10", b64decode(record.response_body))
+    assert (replay.json()["amount"], replay.content) == ("1.10", b64decode(stored_response(record).body))
     assert round((record.expires_at - timezone.now()) / timedelta(days=1)) == 3
 
 

@@ -27,6 +27,7 @@ from rest_framework.response import Response
 
 from django_idempotency import BodyCodec
 from django_idempotency.models import IdempotencyKey
+from tests.support.databases.records import stored_response
 
 from .site import BODY, KEY, REPLAYED, Handling, assert_replays, effect, problem, records, rows
 from .table import answers
@@ -141,7 +142,7 @@ def test_a_file_that_the_web_server_fetches_is_sent_and_not_kept(site):
     first, retry = site.send(), site.send()
     assert (first["X-Accel-Redirect"], retry.get("X-Accel-Redirect")) == ("/exports/7.csv", None)
     assert problem(retry) == "response-not-stored"
-    assert "exports" not in str(IdempotencyKey.objects.get().response_headers)
+    assert "exports" not in str(stored_response().headers)
     assert (handler.entered, rows()) == (1, 1)
 
 
@@ -205,7 +206,7 @@ class TestTheLimit:
         assert problem(site.send()) == "response-not-stored"
         first = site.send("another-key")
         assert_replays(site.send("another-key"), first)
-        assert not any(record.response_body for record in IdempotencyKey.objects.all())
+        assert not any(stored_response(record).body for record in IdempotencyKey.objects.all())
 
     def test_a_key_of_another_intent_is_told_so_first(self, site):
         site.add(function(Handling(answers()), {"max_response_bytes": 0}))
@@ -226,7 +227,7 @@ class TestCodecs:
         site.add(viewset(Handling(self.answer), {"body_codec": BodyCodec(turn, turn)}))
         first = site.send()
         assert first.content.startswith(self.SECRET)
-        assert self.SECRET not in bytes(IdempotencyKey.objects.get().response_body)
+        assert self.SECRET not in stored_response().body
         assert_replays(site.send(), first)
 
     def test_a_compact_form_is_rendered_again(self, site):
@@ -238,7 +239,7 @@ class TestCodecs:
 
         site.add(function(Handling(answers()), {"body_codec": BodyCodec(pack, unpack)}))
         first = site.send()
-        assert bytes(IdempotencyKey.objects.get().response_body) == first.json()["transfer"].encode()
+        assert stored_response().body == first.json()["transfer"].encode()
         assert_replays(site.send(), first)
 
     def test_the_limit_is_of_the_body_and_not_of_its_stored_form(self, site):
@@ -323,7 +324,7 @@ class TestHeaders:
         again = site.send()
         assert again.headers[REPLAYED] == "true"
         assert not again.cookies
-        assert not any("of the first caller" in str(record.response_headers) for record in IdempotencyKey.objects.all())
+        assert "of the first caller" not in str(stored_response().headers)
 
     def test_a_policy_can_name_them(self, site):
         handler = Handling(answers(201, GIVEN))

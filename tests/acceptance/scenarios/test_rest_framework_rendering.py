@@ -33,8 +33,8 @@ from rest_framework.viewsets import ViewSet
 
 from django_idempotency import IdempotencyMode
 from django_idempotency.drf import IdempotencyMixin
-from django_idempotency.models import IdempotencyKey
 from django_idempotency.operations import operation
+from tests.support.databases.records import stored_response
 
 from .rest_framework_helpers import Envelope, rest_settings
 from .site import REPLAYED, Handling, assert_replays, effect, problem, rows
@@ -423,9 +423,9 @@ class TestThePageForPeople:
         first = site.send(headers=self.HTML)
         assert first.headers["Content-Type"].startswith("text/html")
         assert b"ann" in first.content, "the page greets its user"
-        record = IdempotencyKey.objects.get()
-        assert set(json.loads(bytes(record.response_body))) == {"transfer"}
-        assert "csrf" not in str(record.response_headers).lower()
+        stored = stored_response()
+        assert set(json.loads(stored.body)) == {"transfer"}
+        assert "csrf" not in str(stored.headers).lower()
         assert handler.entered == 1
 
     def test_a_retry_gets_the_representation_that_was_recorded(self, site):

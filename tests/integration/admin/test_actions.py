@@ -18,10 +18,11 @@ from django.test import Client
 from django.urls import path, reverse
 from django.utils import timezone
 
-from django_idempotency.core.states import ClaimVersion, IdempotencyMode, Sealing
+from django_idempotency.core.states import ClaimVersion, IdempotencyMode, RecordedResponse, Sealing
 from django_idempotency.models import IdempotencyKey
 from django_idempotency.recovery import decisions
 from tests.support.databases.keys import CREATED, Keys, new_claim
+from tests.support.databases.records import stored_response
 from tests.support.payments.outside import held, lapse, takes_keys, takes_no_keys
 from tests.support.payments.workshops import run_once
 from tests.support.sites.opting_out import opt_out_by_wrapper
@@ -257,16 +258,15 @@ class TestResolve:
         key = idle(mode=IdempotencyMode.ATOMIC)
         decide(person, key, "resolve", status=201, body='{"id": 7}')
         row = now(key)
-        assert (row.state, row.response_status, json.loads(bytes(row.response_body))) == ("sealed", 201, {"id": 7})
-        assert row.response_headers == [["Content-Type", "application/json"]]
+        assert (row.state, row.response_status, json.loads(stored_response(row).body)) == ("sealed", 201, {"id": 7})
+        assert stored_response(row).headers == (("Content-Type", "application/json"),)
         assert row.expires_at > timezone.now() + timedelta(days=6), "nobody knows the retention of the view"
 
     @pytest.mark.full
     def test_a_response_that_has_no_body(self, person):
         key = idle()
         decide(person, key, "resolve", status=204, body="")
-        row = now(key)
-        assert (row.response_status, bytes(row.response_body), row.response_headers) == (204, b"", [])
+        assert stored_response(now(key)) == RecordedResponse(204, (), b"")
 
     @pytest.mark.full
     def test_what_cannot_be_a_response_is_said_and_nothing_is_recorded(self, person):

@@ -19,8 +19,6 @@ from django_idempotency.operations import operation
 from django_idempotency.storage.encryption import encrypt
 from tests.support.payments.workshops import run_once
 
-pytest.importorskip("cryptography")
-
 pytestmark = [pytest.mark.wide, pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("no_operations")]
 
 OLD, NEW = "o" * 32, "n" * 32
@@ -76,7 +74,7 @@ def test_a_record_that_was_continued_after_a_rotation_needs_both_keys(deploy, st
     assert missing() == [OLD, NEW]
 
 
-def test_plain_and_expired_records_need_no_key(deploy):
+def test_new_and_expired_records_need_no_former_key(deploy):
     seal(key="expired")
     IdempotencyKey.objects.update(expires_at=now() - timedelta(milliseconds=10))
     deploy()

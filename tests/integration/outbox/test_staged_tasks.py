@@ -153,7 +153,6 @@ def test_a_sweep_sends_a_task_of_django_under_its_id():
 
 
 def test_staged_arguments_are_encrypted(settings):
-    pytest.importorskip("cryptography")
     settings.IDEMPOTENCY = settings.IDEMPOTENCY | {"ENCRYPTION_KEYS": [uuid4().hex]}
     staged_id = leave("secret")
     assert b"secret" not in bytes(StagedTask.objects.get().message)

@@ -23,6 +23,7 @@ from django_idempotency.recovery import answer_call
 from django_idempotency.testing import recover_operations
 from django_idempotency.webhooks import webhook_policy
 from tests.integration.admin.action_helpers import decide, now, page_of, staff, told
+from tests.support.databases.records import stored_response
 from tests.support.payments.checkouts import Checkout
 from tests.support.payments.outside import held, takes_no_keys
 from tests.support.repository.recipes import run_recipe
@@ -135,7 +136,7 @@ def test_a_protected_webhook_continues_an_operation_that_makes_another_call(
     monkeypatch.setitem(connections["default"].settings_dict, "ATOMIC_REQUESTS", atomic_requests)
     settings.ROOT_URLCONF = type("urls", (), {"urlpatterns": [path("hook/", hook)]})
     assert client.post("/hook/", {"id": "evt_1"}, content_type="application/json").json() == {"recorded": True}
-    assert bytes(now(key).response_body) == b'["by webhook","done"]'
+    assert stored_response(now(key)).body == b'["by webhook","done"]'
 
 
 @pytest.mark.wide
@@ -157,7 +158,7 @@ def test_a_person_answers_the_call_with_permission_reason_and_history(db, no_ope
     assert "enter it again" in told(decide(person, key, slug, result='"po_1"'))
     key = now(key)
     assert "is finished" in told(decide(person, key, slug, result='{"id": "po_1"}'))
-    assert (now(key).response_status, bytes(now(key).response_body)) == (status, b'{"id":"po_1"}')
+    assert (now(key).response_status, stored_response(now(key)).body) == (status, b'{"id":"po_1"}')
     assert LogEntry.objects.latest("pk").change_message == f"Recorded that the call {slug}. Looked it up: order 7."
 
 

@@ -24,6 +24,7 @@ from django_idempotency.operations.definitions import registry
 from django_idempotency.recovery import decisions, sweeping
 from django_idempotency.recovery.sweeping import SweepOutcome
 from tests.support.databases.backends import on_both_stores, on_postgres
+from tests.support.databases.records import stored_response
 from tests.support.payments.workshops import break_connection, commits, taken_over
 
 from .helpers import RETENTION, look_up, needs_review, pause, payment, sent_ago, stale
@@ -257,7 +258,7 @@ def test_an_answer_that_a_sweeper_gets_is_kept_as_the_operation_says(workshop):
     workshop.sweep()
     row = IdempotencyKey.objects.using(workshop.alias).get(id=workshop.record(called).id)
     assert timedelta(days=2, hours=23) < row.expires_at - timezone.now()
-    assert bytes(row.response_body) == b'}5:"tnuoma","sey":"egrahc"{'
+    assert stored_response(row).body == b'}5:"tnuoma","sey":"egrahc"{'
     assert workshop.run(called, amount=5).data == {"charge": "yes", "amount": 5}
 
 

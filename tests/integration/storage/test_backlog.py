@@ -81,7 +81,6 @@ def test_a_claim_is_found_by_the_system_and_the_key_of_its_open_call(keys, steps
 
 @on_both_stores
 def test_an_encrypted_claim_is_found_by_its_system_and_its_key(keys, settings):
-    pytest.importorskip("cryptography")
     settings.IDEMPOTENCY = {"ENCRYPTION_KEYS": ["k" * 32]}
     step = call()
     claim = waiting(keys, PHASE, step)

@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 from decimal import Decimal
 from types import SimpleNamespace
 
@@ -90,7 +89,7 @@ def payment():
 
 @pytest.mark.skipif(connection.vendor != "postgresql", reason="needs pg_dump")
 @pytest.mark.parametrize("keys", [None, OLD])
-def test_a_dump_in_the_middle_of_a_payment_has_the_secret_only_without_encryption(deploy, shop, payment, keys):
+def test_a_dump_has_no_response_and_a_payment_under_way_only_without_encryption_keys(deploy, shop, payment, keys):
     deploy(keys)
     shop.post()
     payment.begin()
@@ -102,10 +101,10 @@ def test_a_dump_in_the_middle_of_a_payment_has_the_secret_only_without_encryptio
         text=True,
     )
     assert "authorise" in dump
-    assert (SECRET in dump, SECRET.encode().hex() in dump) == (keys is None, keys is None)
+    assert (SECRET in dump, SECRET.encode().hex() in dump) == (keys is None, False)
 
 
-def test_no_column_has_the_secret_or_the_plain_fingerprint(deploy, shop, payment):
+def test_no_column_has_the_secret_and_a_fingerprint_depends_on_the_key(deploy, shop, payment):
     shop.post()
     payment.begin()
     assert SECRET not in str(list(records.values()))
@@ -117,7 +116,7 @@ def test_no_column_has_the_secret_or_the_plain_fingerprint(deploy, shop, payment
 @pytest.mark.parametrize("mode", [IdempotencyMode.ATOMIC, IdempotencyMode.LEASED])
 @pytest.mark.parametrize("before", [None, OLD, NEW])
 @pytest.mark.parametrize("body", [b"", b"\0enc1 begins like an encrypted value"])
-def test_a_plain_record_and_one_of_any_listed_key_are_replayed_and_compared(deploy, shop, mode, before, body):
+def test_a_record_under_the_secret_key_or_any_listed_key_is_replayed_and_compared(deploy, shop, mode, before, body):
     deploy(before)
     shop.post(body, mode=mode)
     deploy(f"{NEW}, {OLD}")
@@ -127,15 +126,15 @@ def test_a_plain_record_and_one_of_any_listed_key_are_replayed_and_compared(depl
 
 
 @pytest.mark.parametrize("keys", [None, NEW])
-def test_a_missing_key_gives_503_even_after_the_response_is_forgotten(deploy, shop, keys, caplog):
+def test_a_missing_key_gives_410_even_after_the_response_is_forgotten(deploy, shop, keys, caplog):
     shop.post()
     deploy(keys)
-    assert (shop.post().status_code, shop.post("another").status_code) == (503, 503)
+    assert (shop.post().status_code, shop.post("another").status_code) == (410, 410)
     assert "ENCRYPTION_KEYS" in caplog.text
     call_command("idempotency", "forget", "--scope", records.get().scope)
-    assert shop.post().status_code == 503
+    assert (shop.post().status_code, shop.post("another").status_code) == (410, 410)
     deploy(OLD)
-    assert (shop.post().status_code, len(shop.runs)) == (410, 1)
+    assert (shop.post().status_code, shop.post("another").status_code, len(shop.runs)) == (410, 422, 1)
 
 
 @pytest.mark.parametrize("damage", ["body of another", "headers of another", "plain body", "cut body", "status"])
@@ -178,13 +177,12 @@ def test_an_operation_waits_for_its_missing_key_and_then_resumes(deploy, payment
     assert payment.calls == ["authorise", "capture", "capture"]
 
 
-def test_a_claim_without_steps_is_not_released_while_its_key_is_missing(deploy, payment):
+def test_a_claim_without_steps_is_taken_over_although_its_key_is_missing(deploy, payment):
+    """Its worker has died before the first step, so the claim stands for no effect."""
     payment.begin()
     records.update(steps=None, parameters=None, operation=None)
     deploy(None)
-    with pytest.raises(StoreUnavailable):
-        payment.retry()
-    assert [each.outcome for each in sweep("default", limit=5)] == [SweepOutcome.POSTPONED]
+    assert payment.retry() == [SECRET, Decimal("1.50"), SECRET]
 
 
 @pytest.mark.parametrize("slug", SLUGS)
@@ -223,12 +221,6 @@ def test_unfit_encryption_keys_are_refused_without_being_shown(deploy, keys):
     faults = str(conf.problems())
     deploy(None)
     assert ("openssl rand" in faults, SECRET in faults, OLD in faults) == (True, False, False)
-
-
-def test_the_setting_names_the_extra_if_cryptography_is_missing(monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setitem(sys.modules, "cryptography", None)
-        assert 'the extra "encryption"' in conf.problems()[0][0]
 
 
 def test_the_setting_of_the_guide_opens_values_in_the_stored_format(settings, monkeypatch):

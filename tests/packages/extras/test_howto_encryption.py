@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from cryptography.fernet import Fernet
 
-from django_idempotency.models import IdempotencyKey
 from tests.acceptance.scenarios.site import Handling, assert_replays, problem, rows
 from tests.acceptance.scenarios.table import answers
 from tests.acceptance.scenarios.ways import viewset
+from tests.support.databases.records import stored_response
 from tests.support.repository.recipes import run_recipe
 
 pytestmark = pytest.mark.usefixtures("committed")
@@ -24,7 +24,7 @@ def test_an_encrypted_body_is_replayed_as_long_as_its_encryption_key_is_listed(s
     old, new = Fernet.generate_key(), Fernet.generate_key()
     deploy(old)
     first = site.send()
-    assert Fernet(old).decrypt(bytes(IdempotencyKey.objects.get().response_body)) == first.content
+    assert Fernet(old).decrypt(stored_response().body) == first.content
     deploy(new, old)
     assert_replays(site.send(), first)
     deploy(new)

@@ -14,8 +14,12 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from django.conf import settings
+
+from django_idempotency.storage.contents import read_response
 from example_project.demo.postgres import PostgresServer
 from tests.programs.soak.processes import PATH
+from tests.programs.soak.shop import SECRET_KEY
 from tests.programs.soak.shop.traps import IN_VIEWS
 
 from .shop import GIVE_UP_SECONDS, PROGRAMS, open_shop
@@ -128,10 +132,11 @@ class Outage:
 
 
 def read_results(shop):
-    return shop.query(
-        "SELECT key, response_status, convert_from(response_body, 'UTF8') FROM idempotency_key "
+    rows = shop.query(
+        "SELECT key, id, response_status, response_headers, response_body FROM idempotency_key "
         "WHERE state = 'sealed' AND position('checkout.pay' IN scope) > 0"
     )
+    return [(key, status, read_response(pk, status, headers, body).body) for key, pk, status, headers, body in rows]
 
 
 def list_counts(counts):
@@ -139,6 +144,7 @@ def list_counts(counts):
 
 
 def run(folder, payments, release):
+    settings.configure(SECRET_KEY=SECRET_KEY)  # To decrypt the results.
     with PostgresServer() as server, open_shop(folder, server.url, call_seconds=1, receipts=True) as shop:
         outage = Outage(shop, payments, release)
         outage.start()

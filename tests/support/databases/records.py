@@ -12,7 +12,9 @@ from django.db import connection
 from django.utils import timezone
 
 from django_idempotency.core.request_outcomes import RequestOutcome
+from django_idempotency.core.states import RecordedResponse
 from django_idempotency.models import IdempotencyKey, OldestInFlight, OutcomeCount
+from django_idempotency.storage.contents import read_response
 
 PAY = "shop.views.pay:POST"
 
@@ -43,6 +45,12 @@ def stale(**changes: Any) -> IdempotencyKey:
 
 def held(**changes: Any) -> IdempotencyKey:
     return stale(held_reason="nobody knows", held_at=timezone.now(), **changes)
+
+
+def stored_response(record: IdempotencyKey | None = None) -> RecordedResponse:
+    """Decrypt the response of a record, by default of the only one. Its columns would hide any secret."""
+    row: Any = record or IdempotencyKey.objects.get()
+    return read_response(row.pk, row.response_status, row.response_headers, row.response_body)
 
 
 def count(outcome: RequestOutcome, n: int, *, endpoint: str = PAY, ago: timedelta = timedelta(minutes=10)) -> None:

@@ -3,13 +3,14 @@ from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
 
+from . import SECRET_KEY  # noqa: F401
+
 BANK = os.environ["SOAK_BANK"]
 BROKER = os.environ["SOAK_BROKER"]
 PROTECTED = os.environ["SOAK_PROTECTED"] == "True"
 TRAPS = Path(os.environ["SOAK_TRAPS"])
 RELEASE = Path(find_spec("django_idempotency").origin).parents[1].name  # "old" or "new"
 
-SECRET_KEY = "signs nothing"
 ALLOWED_HOSTS = ["127.0.0.1"]
 TIME_ZONE = "UTC"
 ROOT_URLCONF = "shop.urls"
