@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from copy import deepcopy
+from functools import partial
 from typing import Any
 
 from ..conf import current
@@ -21,6 +22,7 @@ from .definitions import Definition
 from .hold_reasons import LostPhases, MisusedOperation
 from .hooks import BeforeSeal, around_run, note_reservation
 from .resolving import settle_open_call
+from .secret_names import refuse_secret
 from .steps import Op, require_known_path
 from .terms import note_terms
 
@@ -33,7 +35,7 @@ def run(
     :param parameters: of the first run. A later run gets those that are recorded.
     :param is_retry: a client or a task waits for the answer. False for a sweeper.
     :raises OperationChanged: the record does not fit the code.
-    :raises NotStorable: the parameters cannot be stored.
+    :raises NotStorable: the parameters cannot be stored, or would put a secret into the record in clear text.
     """
     if claim.sealed is not None:
         raise MisusedOperation(
@@ -90,9 +92,12 @@ def _run_from(
 def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mapping[str, Any]) -> Progress:
     progress = claim.progress
     if progress is None:
+        # Only here: an operation that has begun must finish, whatever its parameters are called.
+        check_field = None if current().ENCRYPTION_KEYS else partial(refuse_secret, definition.name)
+        stored = as_stored(dict(parameters), "parameters", check_field=check_field)
         terms = note_terms(claim.policy, current().resolve(definition.policy))
         terms |= note_schemas() | note_reservation(claim.row.id, definition.name)
-        return Progress(definition.name, as_stored(dict(parameters), "parameters"), terms=terms, locale=note_locale())
+        return Progress(definition.name, stored, terms=terms, locale=note_locale())
     if progress.operation != definition.name:
         raise OperationChanged(f"The key belongs to the operation {progress.operation!r}, not {definition.name!r}.")
     return progress

@@ -21,6 +21,7 @@ from .places import abbreviate_if_long, visit_places
 from .registry import ValueType, class_named, find_class_name, find_functions, type_named
 
 _Place: TypeAlias = tuple[str | int, ...]
+_CheckField: TypeAlias = Callable[[_Place], None]
 
 KEPT_IN_CLASSES = (tuple, set, frozenset)
 """These keep their type in the fields of a class that is registered without functions."""
@@ -34,7 +35,13 @@ class Encoded:
 
 
 def encode(
-    value: object, path: str, *, in_order: bool = True, for_column: bool = True, with_classes: bool = True
+    value: object,
+    path: str,
+    *,
+    in_order: bool = True,
+    for_column: bool = True,
+    with_classes: bool = True,
+    check_field: _CheckField | None = None,
 ) -> Encoded:
     """Return ``value`` as it is stored.
 
@@ -43,9 +50,10 @@ def encode(
     :param for_column: escape text that PostgreSQL refuses in JSON. Some clients cut an emoji in half.
     :param with_classes: keep the classes that are registered without functions. Otherwise they get their usual
         conversion, so that a registration does not show clients a field that ``to_dict()`` leaves out.
+    :param check_field: gets the place of each field that has a name, and may refuse it.
     :raises NotStorable: a part has no conversion, or its conversion fails.
     """
-    encoder = _Encoder(in_order, for_column, with_classes)
+    encoder = _Encoder(in_order, for_column, with_classes, check_field=check_field)
     document = encoder.encode(value, path, (), DEEPEST)
     return Encoded(document, abbreviate_if_long(encoder.types))
 
@@ -70,12 +78,19 @@ def decode(encoded: Encoded) -> Any:
     return root[0]
 
 
-def as_stored(value: object, path: str, *, in_order: bool = True, with_classes: bool = True) -> Any:
+def as_stored(
+    value: object,
+    path: str,
+    *,
+    in_order: bool = True,
+    with_classes: bool = True,
+    check_field: _CheckField | None = None,
+) -> Any:
     """Return a copy of ``value`` as it will be read, so that the first run sees what a later one sees.
 
     :raises NotStorable: it cannot be stored, or would not come back.
     """
-    encoded = encode(value, path, in_order=in_order, with_classes=with_classes)
+    encoded = encode(value, path, in_order=in_order, with_classes=with_classes, check_field=check_field)
     try:
         copy = decode(encoded)
     except Exception as error:
@@ -139,6 +154,7 @@ class _Encoder:
     for_column: bool
     with_classes: bool
     ignored: Collection[str] = ()
+    check_field: _CheckField | None = None
     owner: type | None = None
     """The class, registered without functions, whose fields are being encoded."""
     types: list[list[Any]] = field(default_factory=list)
@@ -205,6 +221,7 @@ class _Encoder:
             raise _refuse_unregistered(value, path)
 
     def _encode_items(self, value: Any, path: str, place: _Place, room: int) -> Any:
+        self._check_fields(getattr(type(value), "_fields", ()), place)  # A named tuple loses its names here.
         items = value
         if isinstance(value, set | frozenset):
             items = sorted(value, key=repr)
@@ -240,6 +257,7 @@ class _Encoder:
         else:
             names = [str.__str__(key) for key in value]
 
+        self._check_fields(names, place)
         members = {name: value[key] for name, key in zip(names, list(value), strict=True)}
         order = sorted(members) if self.in_order else members
         document = {}
@@ -251,6 +269,11 @@ class _Encoder:
         if entry:
             self.types.append(entry)
         return document
+
+    def _check_fields(self, names: Collection[str], place: _Place) -> None:
+        if self.check_field:
+            for name in names:
+                self.check_field((*place, name))
 
     def _has_only_text_keys(self, value: dict[Any, Any]) -> bool:
         for key in value:
