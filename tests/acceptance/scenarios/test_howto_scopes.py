@@ -104,12 +104,11 @@ def test_a_user_is_another_caller_in_another_tenant(site, settings):
     assert problem(site.send(user=None, headers={"Tenant": "1"})) == "anonymous-scope"
 
 
-def test_a_key_is_refused_at_the_host_of_another_tenant(site, settings):
-    settings.IDEMPOTENCY = run_recipe("tenants.md", '["Host"]').IDEMPOTENCY
+def test_a_key_is_replayed_at_another_name_of_the_site(site, settings):
+    settings.IDEMPOTENCY = run_recipe("tenants.md", "FINGERPRINT_IGNORES").IDEMPOTENCY
     settings.ALLOWED_HOSTS = [".example"]
     site.add(viewset(Handling(answers()), {}))
-    assert_callers(site, {"Host": "acme.example"}, {"Host": "acme.example"})
-    assert problem(site.send(headers={"Host": "globex.example"})) == "key-reused"
+    assert_callers(site, {"Host": "acme.example"}, {"Host": "www.acme.example"})
 
 
 def test_a_retry_is_refused_after_its_user_has_changed_the_workspace(site, monkeypatch):

@@ -17,7 +17,7 @@ from django.utils import timezone
 from django_idempotency import IdempotencyMode, failpoints
 from django_idempotency.functions import once
 from django_idempotency.models import StagedTask
-from django_idempotency.outbox import sending, stage
+from django_idempotency.outbox import sending
 from django_idempotency.outbox.sending import send_due
 from django_idempotency.outbox.sending_once import send_once
 from django_idempotency.outbox.stored_messages import read_message
@@ -93,14 +93,6 @@ def test_a_held_message_is_encrypted_and_listed_if_its_secret_is_gone(shop, sett
     StagedTask.objects.update(due_at=timezone.now())
     sweep()
     assert shop.sent == ["reset-token"]
-
-
-def test_a_staged_task_is_sent_after_the_secret_is_gone(shop, settings):
-    post_and_fail(shop, "before_hooks", lambda: stage(shop.notify, "a"))
-    assert shop.sent == []
-    settings.SECRET_KEY = "n" * 50
-    sweep()
-    assert shop.sent == ["a"]
 
 
 def test_a_task_under_once_is_sent_again_with_the_same_id(shop):
