@@ -87,7 +87,7 @@ REST_FRAMEWORK = {
 IDEMPOTENCY = {
     # Protected views refuse a request that has no Idempotency-Key header.
     "REQUIRED": True,
-    # If this is set, the stored responses are encrypted.
+    # If this is set, unfinished operations and staged tasks are encrypted too.
     "ENCRYPTION_KEYS": env.str("IDEMPOTENCY_ENCRYPTION_KEYS", default=None),
 }
 
