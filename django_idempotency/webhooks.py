@@ -17,6 +17,9 @@ __all__ = ["webhook_policy"]
 _RETENTION = timedelta(days=4)
 """Stripe and GitHub deliver an event again for three days."""
 
+_ELSEWHERE = "elsewhere"
+"""As ``verify``, this says that the project checks the sender before the policy applies."""
+
 
 def webhook_policy(
     provider: str | Callable[[Any], str | None], *, hook: Callable[[Any], object] | None = None, **fields: Any
@@ -25,10 +28,18 @@ def webhook_policy(
 
     :param provider: the owner of the ids: a name such as ``"stripe"``, or ``callable(request)`` that returns one.
     :param hook: ``callable(request)`` that tells subscriptions apart, if the provider sends one id to several.
-    :param fields: fields of :class:`IdempotencyPolicy`. ``key`` finds the id, and ``verify`` checks the signature. The
-        default ``retention`` is four days.
+    :param fields: fields of :class:`IdempotencyPolicy`. ``key`` finds the id. ``verify`` checks the signature, and must
+        be given: pass ``"elsewhere"`` if the sender is checked earlier. The default ``retention`` is four days.
     :raises PolicyError: an argument is wrong.
     """
+    if "verify" not in fields:
+        raise PolicyError(
+            "webhook_policy needs verify, such as StripeSignature(secret). Otherwise a forged event would be handled, "
+            "and the real one skipped. If a middleware, an authentication class or an outer decorator checks the "
+            f"sender, pass verify={_ELSEWHERE!r}."
+        )
+    if fields["verify"] == _ELSEWHERE:
+        del fields["verify"]
     if not (hook is None or callable(hook)):
         raise PolicyError(f"hook must be a callable, such as from_header({hook!r}).")
     defaults = IdempotencyPolicy(

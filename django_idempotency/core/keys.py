@@ -29,6 +29,9 @@ _PLACEHOLDER = re.compile(
     r"undefined|null|none|nil|nan|<nil>|<null>|\(null\)|<no value>|\[object \w+\]|0{8}(-0{4}){3}-0{12}", re.IGNORECASE
 )
 
+# What a missing value leaves in a joined text. Only Python's spelling, because "none" may well be a status.
+_MISSING_PART = re.compile(r"(?<![A-Za-z0-9])None(?![A-Za-z0-9])|^:|:$")
+
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 _RULE = f"a key has 1 to {MAX_KEY_LENGTH} printable ASCII characters"
@@ -76,6 +79,17 @@ def check_sent_key(value: object) -> str:
     :raises MalformedKey: it is none, or it stands for a missing value, which all intents of the client would share.
     """
     return refuse_placeholder(check_key(value))
+
+
+def check_built_key(value: object) -> str:
+    """Return a key that a function of the project has made, possibly of several fields.
+
+    :raises MalformedKey: it is none, or lacks a part, as ``None:paid`` does. Different events would share it.
+    """
+    key = check_sent_key(value)
+    if _MISSING_PART.search(key):
+        raise MalformedKey("a part of it is None or empty, which stands for a missing value; send each of its fields")
+    return key
 
 
 def refuse_placeholder(key: str) -> str:

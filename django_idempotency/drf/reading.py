@@ -12,7 +12,7 @@ from rest_framework.request import Request
 
 from ..claims.keyed_request import KeyedRequest
 from ..core.fingerprint import Content, JsonBody
-from ..core.keys import check_sent_key
+from ..core.keys import check_built_key
 from ..core.policy import ResolvedPolicy
 from ..http.layers import dotted_path
 from ..http.lifecycle import FrameworkAdapter
@@ -39,7 +39,7 @@ class ViewReader(FrameworkAdapter):
         if not has_key_hook(self._view):
             return read_key(django_request(self.view_request), policy.key, self.view_request)
         key = self._view.get_idempotency_key(self.view_request, policy)
-        return None if key is None else check_sent_key(key)  # An override may return "" if there is none.
+        return None if key is None else check_built_key(key)  # An override may return "" if there is none.
 
     def read_principal(self, policy: ResolvedPolicy) -> str | None:
         return self._view.get_idempotency_scope(self.view_request, policy)

@@ -21,10 +21,10 @@ from ..conf import current
 from ..core.errors import MalformedFirstSent, MalformedKey
 from ..core.fingerprint import Content
 from ..core.first_sent import age_of, parse_first_sent, time_of_uuid7
-from ..core.keys import check_sent_key, refuse_placeholder
+from ..core.keys import check_built_key, check_sent_key, refuse_placeholder
 from ..core.policy import SAFE_METHODS, ResolvedPolicy
 from ..internals.django.texts import path_without_language
-from ..keys import from_header, name_in_meta
+from ..keys import KeyFinder, from_header, name_in_meta
 from ..scopes import schema_of_tenant, written_to
 from .arguments import arguments_as_text, as_text
 from .bodies import call_and_rewind, preserve_request, read_body
@@ -77,7 +77,8 @@ def read_key(request: HttpRequest, find: FindKey | None = None, view_request: An
                 found = find(view_request)
         else:
             found = call_and_rewind(request, view_request, find, view_request)
-        return None if found is None else check_sent_key(found)
+        check = check_sent_key if isinstance(find, KeyFinder) else check_built_key
+        return None if found is None else check(found)
     except MalformedKey as error:
         raise MalformedKey(f"in {place_of_key(find)}, {error.reason}") from None
 

@@ -32,7 +32,8 @@ def test_a_counter_or_a_timestamp_gets_a_400_that_asks_for_a_uuid(site, way):
 
 
 def test_a_webhook_needs_no_uuid(rf):
-    view = idempotent_view(webhook_policy("acme", endpoint="events"))(lambda request: HttpResponse())
+    policy = webhook_policy("acme", endpoint="events", verify="elsewhere")
+    view = idempotent_view(policy)(lambda request: HttpResponse())
     assert view(rf.post("/", headers={"Idempotency-Key": "evt_1"})).status_code == 200
 
 

@@ -132,8 +132,47 @@ def test_the_recipe_for_the_rest_framework_handles_a_signed_event_once(settings)
     assert (deliver(by=WRONG), deliver(), deliver(), events) == (403, 200, "replay", [{"id": "evt_1"}])
 
 
+def test_a_webhook_policy_must_say_who_checks_the_sender():
+    with pytest.raises(ValueError, match="verify='elsewhere'"):
+        webhook_policy("acme", key=from_body("id"))
+    for mistake in (None, False, "", "whsec_1"):
+        with pytest.raises(ValueError, match="must be a callable"):
+            webhook_policy("acme", verify=mistake)
+
+
+def test_a_webhook_that_is_verified_elsewhere_handles_an_event_once(settings):
+    route(settings, csrf_exempt(idempotent_view(signed_policy(verify="elsewhere"))(handle)))
+    assert (deliver(by=None), deliver(by=None)) == (200, "replay")
+
+
+@pytest.mark.parametrize("template", ["{}:paid", "paid-{}", "shop_{}_paid", "('paid', {})"])
+def test_events_that_lack_a_part_of_their_key_are_refused_and_not_skipped(settings, template):
+    policy = signed_policy(key=lambda request: template.format(from_body("id")(request)))
+    route(settings, idempotent_view(policy)(handle))
+    assert [deliver(event) for event in (None, None, "evt_1", "Nonesuch", "none")] == [400, 400, 200, 200, 200]
+    assert "missing value" in send(None).json()["detail"]
+
+
+def test_the_key_of_a_method_is_refused_if_a_part_is_missing_or_empty(settings):
+    class Events(IdempotencyMixin, APIView):
+        idempotency_policy = signed_policy()
+        authentication_classes = permission_classes = ()
+        post = handle
+
+        def get_idempotency_key(self, request, policy):
+            return f"{request.data['id']}:paid"
+
+    route(settings, Events.as_view())
+    assert [deliver(event) for event in (None, "", "evt_1")] == [400, 400, 200]
+
+
+def test_an_id_that_the_provider_has_chosen_may_have_any_parts(settings):
+    route(settings, idempotent_view(signed_policy())(handle))
+    assert deliver("evt_1:None") == 200
+
+
 def test_only_a_verified_webhook_is_exempt_from_csrf_and_login(settings):
-    for policy in (webhook_policy("acme"), IdempotencyPolicy(verify=SIGNATURE)):
+    for policy in (webhook_policy("acme", verify="elsewhere"), IdempotencyPolicy(verify=SIGNATURE)):
         route(settings, idempotent_view(policy)(handle))
         assert b"CSRF" in send().content
     settings.MIDDLEWARE = [*settings.MIDDLEWARE, "django.contrib.auth.middleware.LoginRequiredMiddleware"]
@@ -150,7 +189,7 @@ def test_a_body_above_the_limit_of_django_gets_400(settings):
 @pytest.mark.parametrize("is_webhook", [True, False])
 def test_status_and_the_dashboard_blame_a_client_only_outside_webhooks(settings, admin_client, is_webhook):
     ordinary = IdempotencyPolicy(key=from_body("id"), scope=lambda _: "a", fingerprint=FingerprintRules(exclude=["id"]))
-    policy = webhook_policy("acme", key=from_body("id")) if is_webhook else ordinary
+    policy = webhook_policy("acme", key=from_body("id"), verify="elsewhere") if is_webhook else ordinary
     route(settings, csrf_exempt(idempotent_view(policy)(handle)))
     settings.ROOT_URLCONF.urlpatterns.append(path("admin/", admin.site.urls))
     assert {deliver(f"evt_{number}") for number in range(10)} == {200}
@@ -162,7 +201,7 @@ def test_status_and_the_dashboard_blame_a_client_only_outside_webhooks(settings,
 
 
 def test_the_schema_has_403_only_with_verify():
-    policies = map(current().resolve, (signed_policy(), webhook_policy("acme")))
+    policies = map(current().resolve, (signed_policy(), webhook_policy("acme", verify="elsewhere")))
     assert ["403" in with_contract({}, each, PROBLEM)["responses"] for each in policies] == [True, False]
 
 

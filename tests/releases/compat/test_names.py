@@ -248,7 +248,7 @@ class Pay(IdempotencyMixin, APIView):
         return HttpResponse()
 
 charge = operation("charge")(lambda op: op.finish(lambda: op.derived_key("mail")))
-receive = Pay.as_view(idempotency_policy=webhook_policy("github", hook=lambda request: 1))
+receive = Pay.as_view(idempotency_policy=webhook_policy("github", hook=lambda request: 1, verify="elsewhere"))
 for view in Pay.as_view(), receive, idempotent_view(mode="phased")(lambda request: HttpResponse(charge().data)):
     first, retry = (view(RequestFactory().post("/", headers={"Idempotency-Key": "k"})) for _ in range(2))
     assert "Idempotent-Replayed" in retry
