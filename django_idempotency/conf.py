@@ -306,7 +306,8 @@ SETTINGS: dict[str, Setting] = {
         None,
         lambda name, value: value if callable(value) else _aliases(name, value),
         "The aliases of the databases whose records the admin shows, or a callable that gets the request and returns "
-        "such aliases. With None, the admin shows the database that stores the logged-in user.",
+        "such aliases. With None, the admin shows the database that stores the logged-in user, or none if the "
+        "request has the attribute tenant.",
         kind=tuple,
         importable=True,
     ),

@@ -45,8 +45,10 @@ CLAIM_STATES: dict[str, Any] = {
 
 class KeyPages(_ModelAdmin):
     def has_view_permission(self, request: HttpRequest, obj: Any = None) -> bool:
-        # If each tenant has a schema, it has its own superusers, and the table has the responses of all tenants.
-        return super().has_view_permission(request, obj) and not _is_in_schema_of_tenant()
+        # Each tenant may have its own superusers, and the table has the responses of all tenants.
+        if not super().has_view_permission(request, obj):
+            return False
+        return not _may_be_staff_of_tenant(request) and not _is_in_schema_of_tenant()
 
     def address(self, alias: str, page: str, *args: Any, **query: str) -> str:
         """Return the address of a page in this admin site, for the keys of this database."""
@@ -147,10 +149,23 @@ def is_unreadable(error: DatabaseFailure) -> bool:
     return sqlstate(error) in (sqlstates.LOCK_NOT_AVAILABLE, sqlstates.INSUFFICIENT_PRIVILEGE)
 
 
+def _may_be_staff_of_tenant(request: HttpRequest) -> bool:
+    """Return whether the project has tenants, and has not said who may see their records."""
+    # A tenant of None counts too: where users share a table, a tenant's superuser can log in at the main host.
+    if not hasattr(request, "tenant") or current().ADMIN_DATABASES is not None:
+        return False
+    # The public schema has accounts of its own.
+    return not (have_tenants_schemas() and getattr(request.tenant, "schema_name", None) == _name_public_schema())
+
+
+def _name_public_schema() -> str:
+    return getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+
+
 def _is_in_schema_of_tenant() -> bool:
     if not have_tenants_schemas():
         return False
-    public = getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+    public = _name_public_schema()
     # Behind a pooler, and outside a transaction, the query may reach another session than the tenant's.
     schemas = (schema_of_tenant() or "").split()
     if any(schema != public for schema in schemas):
