@@ -4,7 +4,9 @@ A project may choose a tenant with ``SET`` before the claim, and ``RESET`` it af
 back the transaction, and PostgreSQL undoes the ``RESET`` with it. The connection would then keep the tenant.
 
 ``RESET``, ``SET ... TO DEFAULT`` and a ``SET`` or ``set_config()`` to an empty value are repeated. After any other
-``SET``, such as ``SET search_path TO public``, the connection is closed at the end of the request instead.
+``SET``, such as ``SET search_path TO public``, the connection is closed at the end of the request instead. So it is
+after ``CALL``, ``DO`` or ``callproc()``, whose code may reset anything. A reset inside a function that a plain query
+calls goes unnoticed.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..internals.django import db
 from ..internals.django.db import cannot_commit
 from .state import execute_unwrapped
+from .statements import split
 
 logger = logging.getLogger("django_idempotency")
 
@@ -36,14 +39,16 @@ _RESET = re.compile(
     )""",
     re.IGNORECASE | re.VERBOSE,
 )
-_SETTING = re.compile(r'(^|;)\s*(RE)?SET\s|\bset_config"?\s*\(', re.IGNORECASE)
+# A statement begins after a semicolon or a comment. To find too much costs only a connection.
+_SETTING = re.compile(r'(^|;|\*/|--.*\n)\s*(SET|RESET|CALL|DO)\b|\bset_config"?\s*\(', re.IGNORECASE)
 _LOCAL = re.compile(r"\s*(SET\s+LOCAL\s.*|SELECT\s+set_config\s*\([^()]*,\s*true\s*\)\s*)", re.IGNORECASE)
 
 
-class Resets:
+class Resets(db.TransparentWrapper):
     """Records each statement that resets a setting, to repeat it after the transactions."""
 
     def __init__(self) -> None:
+        db.report_procedures()
         self._watched: list[BaseDatabaseWrapper] = []
         self._noted: list[tuple[BaseDatabaseWrapper, str]] = []
         self._unrepeatable: set[BaseDatabaseWrapper] = set()
@@ -53,11 +58,11 @@ class Resets:
         self._watched = [each for each in connections if each.vendor == "postgresql"]
         for connection in self._watched:
             # Insert it first: when an execute_wrapper() block of the project exits, it removes the last wrapper.
-            db.wrappers_of(connection).insert(0, self._note)
+            db.wrappers_of(connection).insert(0, self)
 
     def stop_watching(self) -> None:
         while self._watched:
-            db.wrappers_of(self._watched.pop()).remove(self._note)
+            db.wrappers_of(self._watched.pop()).remove(self)
 
     def repeat(self) -> None:
         for connection in self._unrepeatable:
@@ -70,7 +75,13 @@ class Resets:
                     logger.exception("A setting of a connection could not be reset, so the connection is closed.")
                     connection.close()
 
-    def _note(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+    def note_procedure(self, connection: BaseDatabaseWrapper, name: str, params: Any) -> None:
+        if name == "set_config" and len(params or ()) == 3:
+            self._read(connection, "SELECT set_config(%s, %s, %s)", params)
+        else:
+            self._give_up(connection)
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
         connection = context["connection"]
         if many:
             return execute(sql, params, many, context)
@@ -90,11 +101,18 @@ class Resets:
             sql = sql.as_string(connection.connection)
         if not isinstance(sql, str) or not _SETTING.search(sql) or ONLY_LOCAL_SETTINGS in sql:
             return
-        statements = ClientCursor(connection.connection).mogrify(sql, params).strip().removesuffix(";").split(";")
+        statements = split(ClientCursor(connection.connection).mogrify(sql, params))
         if all(map(_RESET.fullmatch, statements)):
             self._noted += [(connection, each) for each in statements]
+        elif all(map(_LOCAL.fullmatch, statements)):
+            self._forget_noted()
         else:
-            if not all(map(_LOCAL.fullmatch, statements)):
-                self._unrepeatable.add(connection)
-            self._unrepeatable.update(each for each, _ in self._noted)
-            self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.
+            self._give_up(connection)
+
+    def _give_up(self, connection: BaseDatabaseWrapper) -> None:
+        self._unrepeatable.add(connection)
+        self._forget_noted()
+
+    def _forget_noted(self) -> None:
+        self._unrepeatable.update(each for each, _ in self._noted)
+        self._noted.clear()  # A repeated RESET ROLE would undo the SET ROLE that has followed it.

@@ -231,6 +231,9 @@ def test_a_tenant_that_is_reset_by_another_statement_stays_reset(site, case):
         (["SELECT pg_catalog.set_config ('shop.tenant', '', false)"], False),
         ([SQL("RESET {}").format(Identifier("shop", "tenant"))], False),
         (["RESET shop.tenant"], True),
+        (["/* leave; the tenant */ SET shop.tenant = ''"], False),
+        (["-- leave the tenant\nRESET shop.tenant"], False),
+        (["RESET ROLE; /* and */ SET shop.tenant TO DEFAULT /* app='shop' */"], False),
     ):
         with case(str(reset[0])), connection.cursor() as cursor:
             site.add(Charge.as_view())
@@ -331,6 +334,10 @@ def test_a_reset_is_not_repeated_if_the_view_has_set_its_value_again(site, state
     [
         (["SET shop.tenant = 'nobody'"], 400, True),
         (["SET shop.tenant = 'nobody'"], 201, False),
+        (["/* leave */ SET shop.tenant = 'nobody'"], 400, True),
+        (["/* a /* nested */ comment */ RESET shop.tenant"], 400, True),
+        (["SELECT 1; -- leave\nRESET shop.tenant"], 400, True),
+        (["DO $$ BEGIN EXECUTE 'RESET shop.tenant'; END $$"], 400, True),
         (["RESET shop.tenant", "SET LOCAL lock_timeout = 500"], 400, True),
         (["SET LOCAL lock_timeout = 500", "SELECT set_config('shop.a', 'b', true)", "RESET shop.tenant"], 400, False),
     ],
@@ -353,6 +360,39 @@ def test_a_connection_whose_reset_cannot_be_repeated_serves_no_other_request(sit
         cursor.execute("RESET shop.tenant")
     connection.close_if_unusable_or_obsolete()  # The test client leaves this out.
     assert (connection.connection is None) is is_closed
+
+
+@pytest.mark.skipif("connection.vendor != 'postgresql'", reason="speaks PostgreSQL")
+@pytest.mark.parametrize(
+    ("call", "is_closed"),
+    [
+        (("set_config", ["shop.tenant", "", False]), False),
+        (("set_config", ("shop.tenant", None, False)), False),
+        (("set_config", ["shop.tenant", "nobody", False]), True),
+        ((Identifier("pg_temp", "leave_tenant"),), True),
+    ],
+)
+def test_a_reset_by_callproc_outlasts_a_rollback(site, call, is_closed):
+    class Charge(IdempotencyMixin, APIView):
+        def post(self, request):
+            effect()
+            return Response({}, status=503)
+
+        def finalize_response(self, request, response):
+            cursor.callproc(*call)
+            return super().finalize_response(request, response)
+
+    site.add(Charge.as_view())
+    with connection.cursor() as cursor:
+        connection.close_at = None  # as with CONN_MAX_AGE=None
+        cursor.execute("CREATE OR REPLACE FUNCTION pg_temp.leave_tenant() RETURNS void LANGUAGE sql AS 'RESET ALL'")
+        cursor.execute("SET shop.tenant = 'acme'")
+        assert (site.send().status_code, rows()) == (503, 0)
+    connection.close_if_unusable_or_obsolete()  # The test client leaves this out.
+    assert (connection.connection is None) is is_closed
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT current_setting('shop.tenant', true); RESET shop.tenant")
+        assert not cursor.fetchone()[0]
 
 
 def test_a_base_class_may_answer_a_read_from_its_cache_whatever_the_policy_needs(site):
