@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
 
+from django.apps import apps
 from django.core.checks import CheckMessage
 from django.db import Error as DatabaseFailure, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -58,8 +59,7 @@ def check_database(alias: str, policies: Policies, *, with_encryption: bool = Tr
             yield build_message(
                 "E035",
                 f"The role of {alias!r} lacks a right on a table of this app.",
-                "GRANT SELECT, INSERT, UPDATE, DELETE on idempotency_key, idempotency_outcome_count and "
-                "idempotency_oldest_in_flight to that role.",
+                _advise_grant(alias),
             )
         else:
             # The message of the error may contain the password.
@@ -116,6 +116,18 @@ def _check_migrated(
     if connection.vendor == "postgresql":
         inspection.lock_like_a_claim(connection)
     yield from check_health(connection, with_encryption=with_encryption)
+
+
+def _advise_grant(alias: str) -> str:
+    tables = [model._meta.db_table for model in apps.get_app_config(_APP).get_models()]  # noqa: SLF001 - documented
+    if connections[alias].vendor == "mysql":  # Its GRANT takes one table.
+        grants = (f"GRANT SELECT, INSERT, UPDATE, DELETE ON {table} TO that role" for table in tables)
+        return f"As an administrator: {'; '.join(grants)}."
+    if not is_flat(alias):
+        tables += ["idempotency_key_in_flight", "idempotency_key_sealed"]
+    return (
+        f"As the owner of the tables: GRANT SELECT, INSERT, UPDATE, DELETE ON {', '.join(sorted(tables))} TO that role."
+    )
 
 
 def _report_read_only(alias: str) -> CheckMessage:
@@ -202,11 +214,8 @@ def _check_table(connection: BaseDatabaseWrapper, policies: Policies) -> Iterato
         yield build_message(
             "E035",
             f"The role of {alias!r} needs {', '.join(layout.denied)}.",
-            "As the owner of the tables: GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_key, "
-            "idempotency_key_in_flight, idempotency_key_sealed, idempotency_outcome_count, "
-            "idempotency_oldest_in_flight TO that role. If it lacks EXECUTE, also GRANT EXECUTE ON ALL FUNCTIONS IN "
-            "SCHEMA public TO that role, or in the schema of the tables. If it lacks a policy, ALTER TABLE … DISABLE "
-            "ROW LEVEL SECURITY.",
+            f"{_advise_grant(alias)} If it lacks EXECUTE, also GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO that "
+            "role, or in the schema of the tables. If it lacks a policy, ALTER TABLE … DISABLE ROW LEVEL SECURITY.",
         )
         return
     if not flat:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from datetime import datetime, timedelta, timezone
 
@@ -181,6 +182,19 @@ class TestDatabases:
     def test_the_rights_that_the_hint_names_are_enough(self, cursor, role):
         role(*OF_KEYS, *OF_COUNTS)
         assert of_database() == []
+
+    @pytest.mark.parametrize("is_found_by_a_query", [False, True])
+    def test_each_hint_grants_all_tables(self, cursor, role, monkeypatch, is_found_by_a_query):
+        cursor.execute("SELECT tablename FROM pg_tables WHERE tablename ~ '^idempotency_(?!key_sealed_)'")
+        tables = {name for (name,) in cursor.fetchall() if not re.search(r"\d", name)}
+        role()
+        if is_found_by_a_query:
+            monkeypatch.setattr(
+                "django_idempotency.storage.inspection.layout", lambda _: cursor.execute("TABLE idempotency_key")
+            )
+        (fault,) = of_database()
+        assert ("lacks a right" in fault.msg) is is_found_by_a_query
+        assert set(re.search("DELETE ON (.*?) TO", fault.hint, re.IGNORECASE)[1].split(", ")) == tables
 
     def test_a_role_that_may_not_call_functions(self, cursor, role):
         """By default everybody may, which some administrators change."""

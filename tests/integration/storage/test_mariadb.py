@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from uuid import uuid4
 
@@ -352,15 +353,19 @@ def test_the_checks_need_no_right_on_the_table_of_migrations(backend, settings):
 
     lab = backend.laboratory
     owner, role = lab.session(), lab.database
-    of_keys, *of_counts = (
+    of_counts = (
         f"GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_{table} TO {role}"
-        for table in ("key", "outcome_count", "oldest_in_flight")
+        for table in ("outcome_count", "oldest_in_flight")
     )
     lab.do(f"CREATE USER {role}", *of_counts, alias=owner)
     try:
         serving = lab.session(USER=role, PASSWORD="")
         assert check(serving) == ["django_idempotency.E035"]
-        lab.do(of_keys, alias=owner)
+        (fault,) = check_databases([serving])
+        grants = re.findall(r"(GRANT .*? TO) that role", fault.hint)
+        tables = [name for name in connections[owner].introspection.table_names() if name.startswith("idempotency_")]
+        assert sorted(grant.split()[-2] for grant in grants) == tables
+        lab.do(*(f"{grant} {role}" for grant in grants), alias=owner)
         assert check(serving) == check(owner)
     finally:
         lab.do(f"DROP USER {role}", alias=owner)
