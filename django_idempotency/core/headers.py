@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from functools import lru_cache
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, section 5.6.2
@@ -12,6 +13,9 @@ NEVER_REPLAYED = frozenset(
         # Of the connection (RFC 9110, section 7.6.1), or computed by the server for each message.
         "connection", "keep-alive", "proxy-authenticate", "proxy-connection", "te", "trailer", "transfer-encoding",
         "upgrade", "content-length", "date", "server", "age", "via",
+        # These authenticate one exchange (RFC 9110, section 11; Hawk), or hand out a nonce for the next (DPoP, ACME).
+        "authentication-info", "proxy-authentication-info", "server-authorization", "signature-input", "dpop-nonce",
+        "replay-nonce",
         # About one request, not about the result.
         "set-cookie", "x-request-id", "x-correlation-id", "request-id", "traceparent", "server-timing",
         "x-runtime", "x-response-time",
@@ -20,6 +24,9 @@ NEVER_REPLAYED = frozenset(
 """A replay has its own values of these headers, or none."""
 
 NEVER_REPLAYED_PREFIXES = ("access-control-", "ratelimit", "x-ratelimit", "x-rate-limit")
+
+PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
+"""These describe the bytes as they are sent. A client that checks a digest would reject any others."""
 
 SENDFILE = frozenset({"x-accel-redirect", "x-sendfile", "x-lighttpd-send-file", "x-litespeed-location"})
 """These tell the web server where to fetch the body. A retry would get the file as it is then, which its caller may no
@@ -52,6 +59,19 @@ def is_header_name(name: str) -> bool:
 def may_be_replayed(name: str) -> bool:
     lowered = name.lower()
     return lowered not in NEVER_REPLAYED and not lowered.startswith(NEVER_REPLAYED_PREFIXES)
+
+
+def select_replayable(status: int, headers: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Return the headers of a response without those that belong to its own exchange."""
+    of_exchange = set()
+    if status != 401:  # That needs its challenge. Elsewhere, the header may have the last token of a handshake.
+        of_exchange.add("www-authenticate")
+    for name, value in headers:
+        if name.lower() == "connection":  # RFC 9110, section 7.6.1
+            of_exchange.update(option.strip().lower() for option in value.split(","))
+        elif name.lower() == "signature-input":  # RFC 9421. Alone, a Signature may cover just the body.
+            of_exchange.add("signature")
+    return [(name, value) for name, value in headers if may_be_replayed(name) and name.lower() not in of_exchange]
 
 
 PACKED_BY = ":packed-by"

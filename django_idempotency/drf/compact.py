@@ -19,11 +19,11 @@ from django.shortcuts import get_object_or_404
 from rest_framework.response import Response
 
 from ..claims.claiming import outage_reported
-from ..core.headers import PACKED
+from ..core.headers import PACKED, PACKED_HEADERS
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..http.plan import Plan
-from ..http.responses import PACKED_HEADERS, capture, replay
+from ..http.responses import capture, replay
 from .objects import find_serializer, lookup_argument, write_alias
 from .responses import render_as_view
 

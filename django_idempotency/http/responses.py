@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import gzip
 import json
 import logging
 import re
-import zlib
 from collections.abc import Iterator
-from io import BytesIO
 from itertools import chain
 from typing import Any, cast
 
@@ -26,11 +23,12 @@ from django.utils.functional import cached_property
 
 from ..conf import current
 from ..core.errors import ResponseNotStored, without_arguments
-from ..core.headers import PROCESSED, SENDFILE, is_header_name, may_be_replayed
+from ..core.headers import PACKED_HEADERS, PROCESSED, SENDFILE, is_header_name, select_replayable
 from ..core.policy import ResolvedPolicy
 from ..core.states import RecordedResponse
 from ..internals.django.handlers import skip_template_hooks, skips_template_hooks
 from ..internals.django.responses import closers_of, copy_marks
+from .codings import fit_coding
 
 logger = logging.getLogger("django_idempotency")
 
@@ -39,6 +37,10 @@ REPLAYED = "Idempotent-Replayed"
 
 _BODY_HEADERS = frozenset({"content-type", "content-encoding", *SENDFILE})
 """A body cannot be read without these, so they are recorded even if the policy does not name them."""
+
+_HEADER_OF_STATUS = {206: "content-range", 401: "www-authenticate", 405: "allow"}
+_HEADER_OF_STATUS |= dict.fromkeys(range(300, 400), "location")
+"""A response with this status is incomplete without this header (RFC 9110, section 15), so it is recorded too."""
 
 _RESULT_HEADERS = ("Location", "Content-Location", "ETag", "Last-Modified", "Link")
 """These describe the result of an operation. If the view sets them, they are not recorded, so they are not sent."""
@@ -52,14 +54,6 @@ _CLASSES = {cls.__name__: cls for cls in (JsonResponse, HttpResponseRedirect, Ht
 
 _EXCEPTION = (":exception", "true")
 """This notes ``response.exception``, by which a middleware tells an error with status 200 from a success."""
-
-_ACCEPTS_GZIP = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
-
-PACKED_HEADERS = ("Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5")
-"""These describe the compressed bytes. A client that checks a digest would reject the decompressed ones."""
-
-_LARGEST_UNPACKED = 1024 * 1024
-"""A few kilobytes of gzip can hold JSON that takes seconds to parse. A larger body is sent as it was recorded."""
 
 _IS_JSON = re.compile(r"application/([^;]+\+)?json\s*(;|$)", re.IGNORECASE)
 
@@ -96,7 +90,7 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
     cls = _CLASSES.get(dict(original.headers).get(_CLASS, ""), HttpResponse)
     response = _make(cls, original.body, original.status)
     del response["Content-Type"]
-    for name, value in original.headers:
+    for name, value in select_replayable(original.status, original.headers):  # An earlier release has recorded more.
         if is_header_name(name):
             response[name] = value
     _set_url(response)
@@ -104,10 +98,8 @@ def build_response(original: RecordedResponse, request: HttpRequest) -> HttpResp
         skip_template_hooks(response)
     if _EXCEPTION in original.headers:
         vars(response)["exception"] = True
-    if response.get("Content-Encoding") == "gzip" and not _ACCEPTS_GZIP.search(
-        request.headers.get("Accept-Encoding", "")
-    ):
-        _decompress(response)
+    if response.has_header("Content-Encoding"):
+        fit_coding(response, request)
     return response
 
 
@@ -129,18 +121,6 @@ def _set_url(response: Any) -> None:
     """Set the attribute ``url`` of a redirect, which middleware and Django's test client read."""
     if 300 <= response.status_code < 400 and not isinstance(response, HttpResponseRedirectBase):  # which reads Location
         response.url = response.get("Location")
-
-
-def _decompress(response: HttpResponse) -> None:
-    try:
-        with gzip.GzipFile(fileobj=BytesIO(response.content)) as packed:
-            unpacked = packed.read(_LARGEST_UNPACKED + 1)
-    except (OSError, EOFError, zlib.error):
-        return  # It is not gzip, although the view says so. The first client got the same bytes.
-    if len(unpacked) <= _LARGEST_UNPACKED:
-        response.content = unpacked
-        for name in PACKED_HEADERS:
-            del response[name]
 
 
 def discard(response: HttpResponseBase) -> None:
@@ -175,7 +155,8 @@ def replace_content(response: HttpResponseBase, new: HttpResponse) -> HttpRespon
     replaced.status_code = new.status_code
     replaced.content = new.content
     skip_template_hooks(replaced, skip=skips_template_hooks(new))
-    del replaced["Content-Encoding"]
+    for name in PACKED_HEADERS:
+        del replaced[name]
     del replaced["Content-Length"]  # A server would cut the new content off there.
     if not new.has_header("Content-Type"):
         del replaced["Content-Type"]
@@ -240,14 +221,11 @@ def set_data(response: Any, source: HttpResponse) -> None:
 
 
 def _select_headers(response: HttpResponseBase, policy: ResolvedPolicy) -> list[tuple[str, str]]:
-    wanted = policy.replay_headers
-    kept = {*_BODY_HEADERS, "location"} if 300 <= response.status_code < 400 else _BODY_HEADERS
-    headers = []
-    for name, value in response.items():
-        is_wanted = wanted is None or name.lower() in wanted or name.lower() in kept
-        if is_wanted and may_be_replayed(name):
-            headers.append((name, value))
-    return headers
+    headers = select_replayable(response.status_code, list(response.items()))
+    if policy.replay_headers is None:
+        return headers
+    kept = {*policy.replay_headers, *_BODY_HEADERS, _HEADER_OF_STATUS.get(response.status_code)}
+    return [(name, value) for name, value in headers if name.lower() in kept]
 
 
 def _read_stream(response: Any, limit: int) -> bytes | None:

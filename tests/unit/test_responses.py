@@ -7,6 +7,7 @@ import io
 import logging
 import random
 import tracemalloc
+import zlib
 
 import pytest
 from django.core.signals import request_finished
@@ -202,7 +203,8 @@ DROPPED = [
     "Upgrade", "Content-Length", "Date", "Server", "Age", "Via", "Set-Cookie", "X-Request-ID", "X-Correlation-ID",
     "Request-Id", "Traceparent", "Server-Timing", "X-Runtime", "X-Response-Time", "Access-Control-Allow-Origin",
     "Access-Control-Expose-Headers", "RateLimit-Limit", "RateLimit-Policy", "RateLimit", "X-RateLimit-Remaining",
-    "X-Rate-Limit-Reset",
+    "X-Rate-Limit-Reset", "Authentication-Info", "Proxy-Authentication-Info", "WWW-Authenticate",
+    "Server-Authorization", "Signature", "Signature-Input", "DPoP-Nonce", "Replay-Nonce",
 ]  # fmt: skip
 
 
@@ -218,6 +220,29 @@ def test_headers_of_one_exchange_are_not_replayed(change):
     assert not names & set(again(response).headers)
     assert names <= set(response.headers), "the first answer keeps them"
     assert not names & set(again(response, replay_headers=names).headers), "not even where the policy names them"
+
+
+def test_headers_of_one_exchange_are_not_recorded_nor_replayed_from_an_old_record():
+    assert capture(HttpResponse(headers=dict.fromkeys(DROPPED, "1")), policy()).headers == (
+        ("Content-Type", "text/html; charset=utf-8"),
+    )
+    old = RecordedResponse(201, (("Location", "/7"), *((name, "1") for name in DROPPED)), b"x")
+    assert set(replay(old, policy(), asking()).headers) == {"Location", "Idempotent-Replayed"}
+
+
+def test_headers_that_connection_names_are_not_replayed():
+    replayed = again(HttpResponse(headers={"X-Hop": "1", "Connection": "close , x-HOP", "X-Id": "7"}))
+    assert ("X-Hop" in replayed, replayed["X-Id"]) == (False, "7")
+
+
+def test_a_signature_of_the_body_alone_is_replayed():
+    assert again(HttpResponse(b"x", headers={"Signature": "abc"}))["Signature"] == "abc"
+
+
+@pytest.mark.parametrize(("status", "name"), [(206, "Content-Range"), (401, "WWW-Authenticate"), (405, "Allow")])
+@pytest.mark.parametrize("named", [None, []])
+def test_a_status_keeps_the_header_that_it_requires(status, name, named):
+    assert again(HttpResponse(status=status, headers={name: "1"}), replay_headers=named)[name] == "1"
 
 
 def test_cookies_are_not_replayed():
@@ -264,7 +289,7 @@ def gzipped(body=b"hello " * 20, **headers):
     )
 
 
-@pytest.mark.parametrize("accepts", ["br;q=1.0, gzip;q=0.5", "GZIP", "deflate,gzip", "gzip;q=0.001"])
+@pytest.mark.parametrize("accepts", ["br;q=1.0, gzip;q=0.5", "GZIP", "deflate,gzip", "gzip;q=0.001", "*", "x-gzip"])
 def test_a_client_that_takes_gzip_gets_the_same_bytes(accepts):
     response = gzipped()
     replayed = again(response, accept_encoding=accepts)
@@ -273,7 +298,7 @@ def test_a_client_that_takes_gzip_gets_the_same_bytes(accepts):
 
 
 def test_a_client_that_does_not_gets_them_unpacked(subtests):
-    for accepts in [None, "", "br", "gzip; q=0", "gzip ;q=0.000, br"]:
+    for accepts in [None, "", "br", "gzip; q=0", "gzip ;q=0.000, br", "*, gzip;Q=0", "*;q=0, identity", "pack200-gzip"]:
         with subtests.test(accepts=accepts):
             replayed = again(gzipped(), accept_encoding=accepts)
             assert replayed.content == b"hello " * 20
@@ -286,6 +311,32 @@ def test_a_digest_goes_only_with_the_packed_bytes():
     digests = dict.fromkeys(["Content-Digest", "Repr-Digest", "Digest", "Content-MD5"], "of the packed bytes")
     assert digests.keys() <= set(again(gzipped(**digests), accept_encoding="gzip").headers)
     assert digests.keys().isdisjoint(again(gzipped(**digests), accept_encoding="identity").headers)
+
+
+@pytest.mark.parametrize(
+    ("coding", "compress"), [("GZip", gzip.compress), ("x-gzip", gzip.compress), ("deflate", zlib.compress)]
+)
+def test_a_coding_is_undone_only_if_the_body_is_whole_and_small(coding, compress):
+    def replayed(body, accepts="identity"):
+        return again(
+            HttpResponse(body, headers={"Content-Encoding": coding}), accept_encoding=accepts, max_response_bytes=2**20
+        ).content
+
+    packed, large = compress(b"hello"), compress(bytes(2**20 + 1))
+    assert (replayed(packed), replayed(packed, "gzip, deflate")) == (b"hello", packed)
+    assert (replayed(packed[:-5]), replayed(large)) == (packed[:-5], large)
+
+
+def test_an_unpacked_body_has_a_weak_tag_and_varies_by_coding():
+    for tag in ('"7"', 'W/"7"'):
+        response = gzipped(ETag=tag, Vary="Accept")
+        assert again(response, accept_encoding="gzip")["ETag"] == tag
+        assert (again(response)["ETag"], again(response)["Vary"]) == ('W/"7"', "Accept, Accept-Encoding")
+
+
+def test_replaced_content_loses_its_digest():
+    replaced = replace_content(HttpResponse(b"old", headers={"Content-Digest": "of old"}), HttpResponse(b"new"))
+    assert "Content-Digest" not in replaced
 
 
 def test_a_body_that_only_claims_to_be_gzip_is_sent_as_it_was():
