@@ -14,6 +14,7 @@ from django.http.request import split_domain_port
 
 from ..core.policy import ResolvedPolicy
 from ..core.senders import CREDENTIAL, HOST, TENANT, TENANT_HEADERS, Sender
+from ..keys import name_in_meta
 from ..scopes import by_user, name_lasting_credential
 
 _TENANTS = (
@@ -21,9 +22,10 @@ _TENANTS = (
     "STORE", "MERCHANT",
 )  # fmt: skip
 
+_ENDINGS = ("", "ID", "-ID", "-UUID", "-SLUG", "-NAME", "-CODE")
+
 _TENANT_HEADERS = frozenset(
-    f"HTTP_{prefix}{name}{suffix}"
-    for prefix, name, suffix in product(("", "X_"), _TENANTS, ("", "ID", "_ID", "_UUID", "_SLUG", "_NAME", "_CODE"))
+    name_in_meta(prefix + name + ending) for prefix, name, ending in product(("", "X-"), _TENANTS, _ENDINGS)
 )
 """As ``request.META`` has them, such as ``X-Tenant`` and ``Organization-Id``."""
 

@@ -13,6 +13,7 @@ from django.db import connections
 from ..claims.claim import Claim, find_current_claim
 from ..core.contexts import contextmanager
 from ..internals.django import db
+from ..internals.django.querysets import is_caught_by_orm
 from ..transactions.blocks import Block
 from ..transactions.held_work import held_work
 from .held_tasks import HeldTask, HeldTasks
@@ -92,16 +93,10 @@ def _must_wait(claims: list[Claim]) -> bool:
 def _is_in_except_block(claim: Claim) -> bool:
     """A block around the whole function or phase does not count. That of a compensation is run again if it fails."""
     error = sys.exc_info()[1]
-    while error is not None and _is_caught_by_orm(error):
+    while error is not None and is_caught_by_orm(error):
         error = error.__context__
     around = (claim.handled_by_caller, getattr(claim, "handled_before_phase", None))
     return error is not None and all(error is not each for each in around)
-
-
-def _is_caught_by_orm(error: BaseException) -> bool:
-    """``get_or_create()`` saves its row, and thus calls the receivers of ``post_save``, in an ``except`` block."""
-    traceback = error.__traceback__
-    return traceback is not None and traceback.tb_frame.f_globals.get("__name__", "").startswith("django.db.")
 
 
 def _find_held_tasks(claims: list[Claim]) -> HeldTasks:

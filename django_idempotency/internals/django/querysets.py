@@ -25,3 +25,9 @@ def read_uncached(rows: Any) -> list[Any]:
     ``iterator()`` does that too, but its server-side cursor fails behind a pooler in transaction mode.
     """
     return list(rows._iterable_class(rows))
+
+
+def is_caught_by_orm(error: BaseException) -> bool:
+    """``get_or_create()`` saves its row, and thus calls the receivers of ``post_save``, in an ``except`` block."""
+    traceback = error.__traceback__
+    return traceback is not None and traceback.tb_frame.f_globals.get("__name__", "").startswith("django.db.")

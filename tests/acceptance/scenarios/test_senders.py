@@ -85,6 +85,27 @@ def test_a_test_key_and_a_live_key_differ_unless_the_scope_says_otherwise(site, 
     assert (site.send(headers={"Api-Key": "1"}).status_code, rows()) == (status, 1)
 
 
+class ByText(BaseAuthentication):
+    def authenticate(self, request):
+        sent = request.headers.get("X-API-Key") or request.headers["Authorization"].split()[1]
+        return User.objects.get(username="ann"), sent
+
+
+@pytest.mark.parametrize(
+    ("header", "first", "second", "status"),
+    [
+        ("X-API-Key", "a1", "b2", 422),
+        ("Authorization", "Api-Key a1", "Api-Key b2", 422),
+        ("Authorization", "Bearer sk_test_a1", "Bearer sk_live_a1", 422),
+        ("Authorization", "Bearer a1", "Bearer b2", 201),
+    ],
+)
+def test_a_text_is_compared_if_it_is_an_api_key(site, header, first, second, status):
+    site.add(viewset(Handling(answers()), {}, authentication_classes=[ByText]))
+    assert [site.send(headers={header: each}).status_code for each in (first, first, second)] == [201, 201, status]
+    assert rows() == 1
+
+
 def test_a_renewed_token_a_port_and_a_trace_id_change_nothing(site):
     site.add(viewset(Handling(answers()), {}, authentication_classes=[ByApiKey]))
     first = site.send(headers={"Host": "shop.example", "Token": "old", "X-Trace-Id": "1"})
