@@ -126,7 +126,7 @@ def test_a_protected_webhook_continues_an_operation_that_makes_another_call(
         results = [op.call("charge", outside.send), op.call("payout", outside.send)]
         return op.finish(lambda: results)
 
-    @idempotent_view(webhook_policy("bank", key=from_body("id"), endpoint="hook"))
+    @idempotent_view(webhook_policy("bank", key=from_body("id"), endpoint="hook", verify="elsewhere"))
     def hook(request):
         return JsonResponse({"recorded": answer_call(outside.sent[0], Happened("by webhook"))})
 
