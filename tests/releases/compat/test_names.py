@@ -227,6 +227,7 @@ settings.configure(
     INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django_idempotency"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": sys.argv[1]}},
     IDEMPOTENCY={"SCOPE": lambda request: "ann", "PROMETHEUS": True},
+    SECRET_KEY="of this test",
     ALLOWED_HOSTS=["testserver"],
     ROOT_URLCONF="__main__",
 )
