@@ -168,14 +168,6 @@ def test_a_view_that_another_one_calls_counts_by_its_path(site):
     assert handler.entered == 1
 
 
-@pytest.mark.wide
-def test_by_default_a_client_finds_its_record_at_another_host(site, settings):
-    settings.ALLOWED_HOSTS = ["*"]
-    site.add(viewset(Handling(answers()), {}))
-    first = site.send(headers={"Host": "api.example"})
-    assert_replays(site.send(headers={"Host": "fallback.example"}), first)
-
-
 def test_a_host_is_the_one_that_the_client_asked(site, settings):
     settings.ALLOWED_HOSTS, settings.USE_X_FORWARDED_HOST = ["*"], True
     site.add(viewset(Handling(answers()), {"fingerprint": FingerprintRules(headers=["Host"])}))

@@ -422,7 +422,11 @@ def test_without_cover_that_role_still_answers_what_is_recorded(lab, settings):
 
 
 @pytest.mark.parametrize(
-    ("change", "refusal"), [("expires_at = now()", StoreUnavailable), ("fingerprint = sha256('other')", KeyReused)]
+    ("change", "refusal"),
+    [
+        ("expires_at = now()", StoreUnavailable),
+        ("fingerprint = overlay(fingerprint PLACING 'other' FROM 9)", KeyReused),  # It begins with the id of its key.
+    ],
 )
 def test_without_a_partition_only_the_same_request_is_replayed_and_only_until_its_record_expires(
     lab, settings, change, refusal

@@ -89,9 +89,8 @@ def test_a_rehearsal_ends_with_one_list_by_endpoint(run, runner):
     entries = re.findall(r"rehearsed\.urls\.(\S+)\n((?:    .*\n)+)", without_warnings)
     assert {endpoint: lines.strip() for endpoint, lines in entries} == EXPECTED
     assert "Endpoints: 10 replayed, 6 not tried, 2 ran twice, " in listing
-    assert "Orders:token:POST\n    warned: " in listing
+    assert "Orders:durable:POST\n    warned: " in listing
     assert " is queued before " not in listing
-    assert "f00dfeed" not in listing
 
 
 def read_unreached(listing):

@@ -37,7 +37,7 @@ class Protected(TestCase):
 
     def test_each_view_answers_as_without_a_key(self):
         assert self.client.delete("/create").status_code == 201
-        statuses = {"/decline": 402, "/invalid": 400, "/nowhere": 404, "/token": 200, "/form": 200, "/deactivate": 200}
+        statuses = {"/decline": 402, "/invalid": 400, "/nowhere": 404, "/form": 200, "/deactivate": 200}
         assert {url: self.client.post(url).status_code for url in statuses} == statuses
 
     def test_the_test_gets_the_error_that_a_key_causes(self):

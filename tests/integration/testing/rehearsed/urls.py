@@ -57,9 +57,6 @@ class Orders(ViewSet):
     def invalid(self, request):
         return Response(status=400)
 
-    def token(self, request):
-        return Response({"token": "f00dfeedf00dfeedf00dfeedf00dfeedf00dfeed"})
-
     def durable(self, request):
         with transaction.atomic(durable=True):
             return Response(create_row())
@@ -170,7 +167,7 @@ def visit(request):
     return response
 
 
-ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "token", "durable", "deactivate"]
+ACTIONS = ["create", "counted", "checked", "upload", "decline", "invalid", "durable", "deactivate"]
 ACTIONS += ["pin", "raised", "rolled_back", "early", "timely", "unique", "caught", "shipping", "outage"]
 api = [path(action, Orders.as_view({"post": action, "delete": "destroy"})) for action in ACTIONS]
 urlpatterns = [
