@@ -21,7 +21,7 @@ class EncryptionKey:
         return self.id + self._derive(b"fingerprint:" + fingerprint)[ID_SIZE:]
 
     def derive_cipher_key(self, salt: bytes) -> bytes:
-        """Return the AES key of one value. With random nonces, a single key would be safe for only 2**32 values."""
+        """Return the AES key of the values that have this salt."""
         return self._derive(b"cipher:" + salt)
 
     def _derive(self, purpose: bytes) -> bytes:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import combinations
 from typing import TypeAlias
 
@@ -18,7 +19,12 @@ Sender: TypeAlias = tuple[tuple[str, str], ...]
 
 def add_sender(digest: bytes, sender: Sender) -> bytes:
     """Return what is keyed for a stored fingerprint. It is part of the stored format."""
-    return digest + json.dumps(sender).encode()
+    return digest + _write(sender)
+
+
+@lru_cache
+def _write(sender: Sender) -> bytes:
+    return json.dumps(sender).encode()
 
 
 def list_selections(sender: Sender) -> Iterator[Sender]:

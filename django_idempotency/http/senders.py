@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from itertools import product
 from typing import Any
 from uuid import UUID
@@ -36,21 +37,22 @@ def read_sender(request: HttpRequest, view_request: Any, policy: ResolvedPolicy)
     The texts are part of the stored format.
     """
     meta = request.META
-    headers = [f"{name}: {meta[name]}" for name in sorted(meta.keys() & _TENANT_HEADERS) if meta[name]]
+    headers = [f"{name}: {meta[name]}" for name in sorted(_TENANT_HEADERS.intersection(meta)) if meta[name]]
     # With this scope, a project says that all credentials of a user are one caller.
     credential = "" if policy.scope is by_user else name_lasting_credential(view_request)
     return (
         (HOST, _read_host(meta)),
-        (TENANT, _name_tenant(view_request)),
+        (TENANT, _name_tenant(request, view_request)),
         (TENANT_HEADERS, "\n".join(headers)),
         (CREDENTIAL, credential),
     )
 
 
-def _name_tenant(request: Any) -> str:
+def _name_tenant(request: HttpRequest, view_request: Any) -> str:
     """Not by ``str()`` of any object, which may show its address in memory, or a name that is edited."""
     try:
-        tenant = getattr(request, "tenant", None)
+        # An authentication class sets it on the wrapper of the REST framework, whose getattr() is slow.
+        tenant = vars(view_request).get("tenant", getattr(request, "tenant", None))
         if tenant is None:
             return ""
         if isinstance(tenant, str | int | UUID):
@@ -67,5 +69,9 @@ def _name_tenant(request: Any) -> str:
 def _read_host(meta: dict[str, Any]) -> str:
     """Not by ``get_host()``, which would refuse a request that the view serves without a key."""
     forwarded = meta.get("HTTP_X_FORWARDED_HOST") if settings.USE_X_FORWARDED_HOST else None
-    host = forwarded or meta.get("HTTP_HOST") or meta.get("SERVER_NAME", "")
+    return _remove_port(forwarded or meta.get("HTTP_HOST") or meta.get("SERVER_NAME", ""))
+
+
+@lru_cache
+def _remove_port(host: str) -> str:
     return split_domain_port(host)[0] or host

@@ -6,8 +6,9 @@ An encrypted value consists of a mark, the id of its key, a salt, a nonce, and t
 from __future__ import annotations
 
 import os
-from functools import cache
+from functools import cache, lru_cache
 from struct import Struct
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from ..conf import current
@@ -43,10 +44,17 @@ def encrypt(data: bytes, *, bound_to: str) -> bytes:
     :param bound_to: names the place of the value. It cannot be decrypted for any other.
     """
     key = current().first_key
-    salt = os.urandom(_SALT_SIZE)
+    salt, cipher = _make_cipher(key, hour=monotonic() // 3600)
     nonce = os.urandom(_NONCE_SIZE)
     head = _HEAD.pack(_MARK, key.id, salt, nonce)
-    return head + _import_cipher()(key.derive_cipher_key(salt)).encrypt(nonce, data, head + bound_to.encode())
+    return head + cipher.encrypt(nonce, data, head + bound_to.encode())
+
+
+@lru_cache(maxsize=1)
+def _make_cipher(key: EncryptionKey, hour: float) -> tuple[bytes, AESGCM]:  # noqa: ARG001 - it renews the cache
+    """With random nonces, an AES key is safe for 2**32 values. A worker encrypts far fewer in an hour."""
+    salt = os.urandom(_SALT_SIZE)
+    return salt, _import_cipher()(key.derive_cipher_key(salt))
 
 
 @cache
