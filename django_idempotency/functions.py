@@ -35,6 +35,7 @@ from .internals.django import db
 from .internals.django.db import within_test_case
 from .operations.answers import RUN, Answer, as_response, pack_response, read_body, result_of
 from .operations.declare import FIELDS_OF_A_VIEW, Operation
+from .operations.input_limits import refuse_beyond_limit
 from .scopes import have_tenants_schemas
 from .transactions.connecting import drop_lost_connections
 from .transactions.request import RequestTransactions
@@ -88,7 +89,8 @@ def once(
         @wraps(function)
         def protected(*args: Any, **kwargs: Any) -> Any:
             bound = work.signature.bind(*args, **kwargs)
-            request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
+            with refuse_beyond_limit():
+                request = _build_request(bound, protected, name_in_records, read_key, read_tenant)
             resolved = current().resolve(policy)
             if "mode" not in fields:
                 resolved = _join_caller(resolved, request.scope)

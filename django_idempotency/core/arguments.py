@@ -18,7 +18,7 @@ from urllib.parse import quote
 from .keys import MAX_KEY_LENGTH, check_key, framed_digest
 from .policy import PolicyError
 from .values.codec import Encoded, decode, encode_arguments
-from .values.documents import NotStorable, as_document
+from .values.documents import BeyondLimit, NotStorable, as_document
 from .values.money import AMOUNTS, MONEY_TYPES, find_money_type
 
 _IMPLICIT = frozenset({"self", "cls"})
@@ -166,8 +166,18 @@ def _unify(value: object) -> object:
 def _spell(value: Decimal | date) -> str:
     """Return one text for equal values, or each of their spellings would be a key of its own."""
     if isinstance(value, Decimal):
-        return format(_unify(value), "f")  # 100, not 1E+2
+        return format(_refuse_endless(_unify(value)), "f")  # 100, not 1E+2
     return format(_unify(value))
+
+
+_LARGEST_EXPONENT = 10_000
+
+
+def _refuse_endless(value: Any) -> Any:
+    """:raises BeyondLimit: it is a decimal such as 1e-999999999, whose digits would fill the memory."""
+    if isinstance(value, Decimal) and abs(value.adjusted()) > _LARGEST_EXPONENT:
+        raise BeyondLimit("A decimal in the key", f"has an exponent beyond {_LARGEST_EXPONENT}")
+    return value
 
 
 _MOST_SPELLINGS = 1024  # all of them for ten defaults
@@ -271,7 +281,7 @@ class _Template(Formatter):
 
     def format_field(self, value: Any, format_spec: str) -> str:
         if format_spec or not isinstance(value, Decimal | datetime):
-            return format(value, format_spec)
+            return format(_refuse_endless(value), format_spec)
         # Records of format 2 have the text of a default in their keys.
         for default in self._defaults:
             if default == value:

@@ -30,6 +30,9 @@ class IdempotencyError(Exception):
     retry_after: float | None = None
     """Seconds after which the same request can succeed. None if repeating it cannot help."""
 
+    fails_request = False
+    """Whether the client gets this error even if a function in the view has raised it, and no retry can help."""
+
     members: Mapping[str, object] = MappingProxyType({})
     """Extension members of the problem document (RFC 9457, section 3.2)."""
 
@@ -241,6 +244,7 @@ class BrokenTransaction(IdempotencyError):
     """The view returned a response, and its transaction could no longer commit."""
 
     status = 500
+    fails_request = True
     slug = "broken-transaction"
     title = "The request failed and left nothing behind"
     detail = "The server met an error inside its database transaction. Nothing was kept."
@@ -293,6 +297,7 @@ class SilentTooLong(TransactionConflict):
 
     status = 500
     outcome = RequestOutcome.UNAVAILABLE
+    fails_request = True
     slug = "silent-too-long"
     title = "The request took longer than the server allows"
     detail = "This attempt was rolled back. Repeat it only when the server allows more time, and with the same key."
@@ -309,9 +314,8 @@ class SilentTooLong(TransactionConflict):
 
 
 def fails_whole_request(error: BaseException | None) -> bool:
-    """Return ``True`` for those errors of this package that ask for a retry, or report a lost transaction."""
-    is_temporary = isinstance(error, IdempotencyError) and error.retry_after is not None
-    return is_temporary or isinstance(error, BrokenTransaction | SilentTooLong)
+    """Return ``True`` for those errors of this package that ask for a retry, or end the request for good."""
+    return isinstance(error, IdempotencyError) and (error.retry_after is not None or error.fails_request)
 
 
 def without_arguments(error: BaseException) -> BaseException:

@@ -15,8 +15,8 @@ _AS_SQUARE_BRACKETS = bytes.maketrans(b"{}", b"[]")
 _OTHER_BYTES = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 
 
-def is_too_deep(chunks: Iterable[bytes]) -> bool:
-    """Return whether JSON in UTF-8 has more than ``MAX_DEPTH`` levels."""
+def is_too_deep(chunks: Iterable[bytes], deepest: int = MAX_DEPTH) -> bool:
+    """Return whether JSON in UTF-8 has more than ``deepest`` levels."""
     depth = 0
     is_in_string = False
     open_escape = b""  # a backslash at the end of the previous chunk
@@ -37,7 +37,7 @@ def is_too_deep(chunks: Iterable[bytes]) -> bool:
         brackets = brackets.replace(b"][", b"")
         steps = map(_STEPS.__getitem__, brackets)
         depths = list(accumulate(steps, initial=depth))
-        if max(depths) > MAX_DEPTH:
+        if max(depths) > deepest:
             return True
         depth = depths[-1]
         quotes = len(parts) - 1

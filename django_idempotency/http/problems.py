@@ -28,7 +28,7 @@ PROBLEM_PAGE = "django_idempotency/problems.html"
 
 def problem_response(error: errors.IdempotencyError, *, html: bool = False) -> HttpResponse:
     """Return the response to a refused request. No renderer or envelope of the project changes it."""
-    status = STATUSES[type(error)]
+    status = next(STATUSES[cls] for cls in type(error).__mro__ if cls in STATUSES)
     document = {
         "type": _find_base_uri() + error.slug,
         "title": error.title,

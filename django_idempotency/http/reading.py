@@ -11,7 +11,7 @@ from uuid import uuid4
 from django.db import Error as DatabaseFailure
 from django.http import HttpRequest, UnreadablePostError
 
-from ..claims.claiming import refuse_outage
+from ..claims.claiming import has_record, refuse_outage
 from ..claims.keyed_request import KeyedRequest
 from ..core.errors import (
     AnonymousScope,
@@ -26,6 +26,7 @@ from ..core.policy import ResolvedPolicy
 from ..core.request_outcomes import RequestOutcome, outcome_of
 from ..core.scope import WITHOUT_KEY, build_scope, names_nobody
 from ..core.states import IdempotencyMode
+from ..internals.django.form_limits import FORM_TOO_LARGE
 from ..internals.django.requests import parsed_form, would_authenticate
 from ..keys import FORM_FIELD
 from ..notices import log_once, warn_once
@@ -129,7 +130,7 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
         if names_nobody(principal) and by_user(view_request) is None:
             principal = _require_client(plan, reader)
         scope = build_scope(principal, plan.endpoint)
-        content = reader.read_content(policy, principal)
+        content = _read_content(policy, reader, principal, scope, key)
         if policy.fingerprint.include:
             warn_if_field_is_missed(plan, content.body)
         # Last, because a slow upload makes the request older.
@@ -147,6 +148,16 @@ def _read_keyed(plan: Plan, reader: Reader) -> KeyedRequest | RequestOutcome | N
     except RecursionError:
         read_body(request)  # This raises only if the body is the cause.
         raise
+
+
+def _read_content(policy: ResolvedPolicy, reader: Reader, principal: str | None, scope: str, key: str) -> Content:
+    try:
+        return reader.read_content(policy, principal)
+    except FORM_TOO_LARGE:
+        # The first request may have run under another limit. A 400 would tell its retry that nothing was done.
+        if not has_record(policy, scope, key):
+            raise
+    return reader.read_content(policy, principal)
 
 
 def _names_partners(plan: Plan, reader: Reader) -> bool:

@@ -87,11 +87,11 @@ def _record(claim: PhasedClaim, progress: Progress, announced: Step, outcome: St
     hit_failpoint("after_call", outcome.name)
     try:
         outcome = replace(outcome, result=as_stored(outcome.result, f"the result of the call {outcome.name!r}"))
+        recorded = claim.record_call(outcome, progress)
     except NotStorable as error:
         refusal = claim.note_doubt(ResultNotStorable(str(error)))
         claim.record(progress.with_step(replace(announced, result=RESULT_NOT_STORABLE)))
         raise refusal from error
-    recorded = claim.record_call(outcome, progress)
     hit_failpoint("after_call_stored", outcome.name)
     return recorded
 

@@ -21,6 +21,7 @@ from .context import note_locale, note_schemas, restored_context
 from .definitions import Definition
 from .hold_reasons import LostPhases, MisusedOperation
 from .hooks import BeforeSeal, around_run, note_reservation
+from .input_limits import refuse_beyond_limit, require_room_for_results
 from .resolving import settle_open_call
 from .secret_names import refuse_secret
 from .steps import Op, require_known_path
@@ -94,7 +95,9 @@ def _find_progress(claim: PhasedClaim, definition: Definition, parameters: Mappi
     if progress is None:
         # Only here: an operation that has begun must finish, whatever its parameters are called.
         check_field = None if current().ENCRYPTION_KEYS else partial(refuse_secret, definition.name)
-        stored = as_stored(dict(parameters), "parameters", check_field=check_field)
+        with refuse_beyond_limit():
+            stored = as_stored(dict(parameters), "parameters", check_field=check_field)
+            require_room_for_results(stored, claim.store.alias)
         terms = note_terms(claim.policy, current().resolve(definition.policy))
         terms |= note_schemas() | note_reservation(claim.row.id, definition.name)
         return Progress(definition.name, stored, terms=terms, locale=note_locale())

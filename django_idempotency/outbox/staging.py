@@ -14,6 +14,7 @@ from ..conf import current
 from ..failpoints import hit_failpoint
 from ..internals.django import db
 from ..models import StagedTask
+from ..storage.packets import require_room_in_packet
 from ..storage.tenants import pack_schemas
 from . import staged_tasks
 from .queues import pack
@@ -32,6 +33,7 @@ def stage(task: Any, /, *args: Any, **kwargs: Any) -> str:
     alias, staged_id = _choose_database(), uuid4()
     kind, name, packed = pack(task, args, kwargs, str(staged_id))
     message = encode_message(pack_schemas(), packed, staged_id)
+    require_room_in_packet(connections[alias], message, f"The task {name}")
     row = StagedTask(id=staged_id, kind=kind, name=name, message=message)
     staged_tasks.add(alias, row)
     hooks = (hook for _, hook, _ in db.hooks_of(connections[alias]) if isinstance(hook, _Hook))

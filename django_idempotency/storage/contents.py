@@ -18,6 +18,7 @@ from django.db.models import Case, Expression, When
 from django.db.models.functions import Length
 
 from ..conf import current
+from ..core.nesting import is_too_deep
 from ..core.states import RecordedResponse
 from .encryption import OVERHEAD, decrypt, encrypt
 
@@ -48,18 +49,26 @@ def measure_body() -> Expression:
     return Length("response_body") - added
 
 
-def write_progress(id: UUID, progress: Progress) -> tuple[Any, Any]:
+_DEEPEST_IN_MARIADB = 31
+"""Its JSON columns refuse more levels. MySQL takes 100, which is too few for a result inside a step."""
+
+
+def write_progress(id: UUID, progress: Progress, vendor: str = "postgresql") -> tuple[Any, Any]:
     """Return the columns ``parameters`` and ``steps``.
 
     Encrypted, the first has all of the progress, so that no step can be changed or removed. The second has an outline
-    of each step: SQL counts them, and operators see them without a key.
+    of each step: SQL counts them, and operators see them without a key. The same is done with progress that is too deep
+    for the column: it is kept as ``[{"text": JSON}]``.
     """
-    if not current().ENCRYPTION_KEYS:
-        return progress.parameters_document(), progress.steps_document()
     from ..core.progress import outline_of
 
-    steps = progress.steps_document()
-    whole = _encrypt_json([progress.parameters_document(), steps], f"{id} progress {progress.operation}")
+    parameters, steps = progress.parameters_document(), progress.steps_document()
+    if current().ENCRYPTION_KEYS:
+        whole = _encrypt_json([parameters, steps], f"{id} progress {progress.operation}")
+    elif vendor == "mysql" and any(map(_is_too_deep_for_mariadb, (parameters, steps))):
+        whole = [{"text": json.dumps([parameters, steps])}]
+    else:
+        return parameters, steps
     return whole, [outline_of(step) for step in steps]
 
 
@@ -70,7 +79,13 @@ def read_progress(id: UUID, operation: str, parameters: Any, steps: Any) -> tupl
     """
     if _is_encrypted(parameters):
         parameters, steps = _decrypt_json(parameters, f"{id} progress {operation}")
+    elif isinstance(parameters, list) and "text" in parameters[0]:
+        parameters, steps = json.loads(parameters[0]["text"])
     return parameters, steps
+
+
+def _is_too_deep_for_mariadb(document: Any) -> bool:
+    return is_too_deep([json.dumps(document).encode()], _DEEPEST_IN_MARIADB)
 
 
 def _is_encrypted(column: Any) -> bool:

@@ -34,6 +34,7 @@ from ..models import IdempotencyKey
 from .ages import NOT_SEALED
 from .base import COLUMNS, NEVER, Lease, as_kept, record_from
 from .contents import write_progress, write_response
+from .packets import require_room_in_packet
 from .schema import refuse_format_1
 
 if TYPE_CHECKING:
@@ -190,6 +191,9 @@ class PortableStore:
         durable: bool,
         least_steps: int = 0,
     ) -> bool:
+        connection = connections[self.alias]
+        parameters, steps = write_progress(id, progress, connection.vendor)
+        require_room_in_packet(connection, [parameters, steps], "the record of the operation")
         stands_still = Q(recovery_point=progress.recovery_point)
         with self._durably(lease) if durable else nullcontext():
             advanced = self._owned(id, owner_token, least_steps).update(
@@ -197,7 +201,8 @@ class PortableStore:
                 held_reason=Case(When(stands_still, then="held_reason")),
                 held_at=Case(When(stands_still, then="held_at")),
                 operation=progress.operation,
-                **dict(zip(("parameters", "steps"), write_progress(id, progress), strict=True)),
+                parameters=parameters,
+                steps=steps,
                 recovery_point=progress.recovery_point,
                 sweep_after=None,
                 stale_after=stale_after,

@@ -94,7 +94,9 @@ def let_time_pass(alias: str, duration: timedelta) -> None:
         record = store_for(alias).find(record_id)
         if record is None or record.progress is None:
             continue
-        parameters, steps = write_progress(record.id, _backdate_steps(record.progress, duration))
+        parameters, steps = write_progress(
+            record.id, _backdate_steps(record.progress, duration), connections[alias].vendor
+        )
         claims.filter(pk=record.id).update(parameters=parameters, steps=steps)
 
 

@@ -27,6 +27,17 @@ class NotStorable(LoggableError, TypeError):
         super().__init__(visible(message))  # A client may have chosen the names in the path.
 
 
+class BeyondLimit(NotStorable):
+    """A value is too deep or too large. Unlike a wrong type, that can be the doing of a client.
+
+    :param excess: says which limit, and has no name that a client has chosen.
+    """
+
+    def __init__(self, path: str, excess: str = "") -> None:  # Pickle passes the whole message as the path.
+        super().__init__(f"{path} {excess}." if excess else path)
+        self.excess = excess
+
+
 def as_document(value: object, path: str, room: int = DEEPEST) -> Any:
     """Return a copy of plain JSON as it will be read from the database. ``codec`` handles other types.
 
@@ -61,7 +72,7 @@ def sorted_by_name(document: Any) -> Any:
 
 def require_room(room: int, path: str) -> None:
     if not room:
-        raise NotStorable(f"{path} is nested more than {DEEPEST} deep, or holds itself.")
+        raise BeyondLimit(path, f"is nested more than {DEEPEST} deep, or holds itself")
 
 
 def require_single_values(value: dict[Any, Any], path: str) -> None:
@@ -101,7 +112,7 @@ def copy_leaf(value: object, path: str) -> Any:
 
 def _copy_integer(value: int, path: str) -> int:
     if value.bit_length() > _MAX_INTEGER_BITS:
-        raise NotStorable(f"{path} has thousands of digits, which Python does not read back.")
+        raise BeyondLimit(path, "has thousands of digits, which Python does not read back")
     return int(value)
 
 

@@ -22,6 +22,7 @@ from django.utils.functional import cached_property
 
 from ...core.contexts import contextmanager
 from ...core.errors import MalformedKey, without_arguments
+from .form_limits import FORM_TOO_LARGE, refuse_large_form
 from .lengths import BROKEN_OFF, ends_early, find_least_length, has_broken_off, is_cut_off, read_length
 from .requests import find_uploads, is_parsed_from_stream
 
@@ -54,18 +55,22 @@ class _UnreadBody:
     def __init__(self, request: HttpRequest, source: Any) -> None:
         self._request: Any = request
         self.source = source
+        self.beginning: Any = None
+        """What was read of a form until it was refused. A second attempt to read it goes on from there."""
 
     @cached_property  # Before Python 3.12, that of functools would let all uploads wait for one lock.
     def file(self) -> Any:
         """The whole body. It is read only once, even if a copy of the request goes on reading from this object."""
-        # To Django, 0 means that all bodies go to disk. To Python, it means that none does.
-        in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
-        is_small = type(self.source) is LimitedStream and self.source.limit <= min(in_memory, _CHUNK)
-        file = _SmallBody() if is_small else _LargeBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
+        file = self._open_file() if self.beginning is None else self.beginning
         before, self._request._stream = self._request._stream, self.source
         was_started = getattr(self._request, "_read_started", False)
         try:
             self._copy_to(file)
+        except FORM_TOO_LARGE as error:
+            self.beginning = file
+            self._request._stream, self._request._read_started = before, was_started
+            self._request.close = partial(_close_both, file, self._request.close)
+            raise without_arguments(error) from None
         except BaseException:
             # The traceback would keep the file on the disk. On a full disk, close() raises but frees the space.
             with suppress(OSError):
@@ -82,8 +87,21 @@ class _UnreadBody:
         self._request.close = partial(_close_both, file, self._request.close)
         return file
 
+    def _open_file(self) -> Any:
+        # To Django, 0 means that all bodies go to disk. To Python, it means that none does.
+        in_memory = settings.FILE_UPLOAD_MAX_MEMORY_SIZE or 1
+        is_small = type(self.source) is LimitedStream and self.source.limit <= min(in_memory, _CHUNK)
+        return _SmallBody() if is_small else _LargeBody(max_size=in_memory, dir=settings.FILE_UPLOAD_TEMP_DIR)
+
+    def _copy_chunk(self, file: Any, size: int) -> bytes:
+        chunk: bytes = self._request.read(size)
+        file.write(chunk)
+        return chunk
+
     def _copy_to(self, file: Any) -> None:
         try:
+            if type(file) is _LargeBody and type(self.source) is LimitedStream and self.beginning is None:
+                refuse_large_form(self._request, self.source.limit, partial(self._copy_chunk, file))
             shutil.copyfileobj(self._request, file, _CHUNK)
             file.flush()  # The disk may have no room for the last bytes.
             # If the connection broke, some servers end the body without an error.
@@ -133,7 +151,7 @@ def _is_started(request: HttpRequest) -> bool:
 def stop_buffering(request: HttpRequest) -> None:
     """Give the stream of the server back if nothing has read it. A view without a claim may want only its beginning."""
     stream = getattr(request, "_stream", None)
-    if isinstance(stream, _UnreadBody):
+    if isinstance(stream, _UnreadBody) and stream.beginning is None:
         request._stream = stream.source
 
 

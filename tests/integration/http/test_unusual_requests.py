@@ -44,6 +44,7 @@ def test_rules_apply_to_a_large_body(write, kind, size):
 def test_a_large_body_that_was_recorded_by_its_bytes_is_replayed(write, kind, size, rules):
     body = write({"sent_at": 1, "text": "a" * size})
     request = RequestFactory().post("/", body, kind, headers={"Idempotency-Key": "k"})
+    assert request.body  # A form that is in memory already is not refused.
     with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1):  # Beyond the limit, the bytes are recorded.
         idempotent_view(scope=lambda request: "shop", endpoint="order")(lambda request: HttpResponse())(request)
     assert post(body, kind, endpoint="order", fingerprint=rules)["Idempotent-Replayed"] == "true"

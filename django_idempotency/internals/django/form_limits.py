@@ -1,0 +1,64 @@
+"""Apply Django's limits to a form while it arrives. The view would do so only when all of it is on the disk."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Any
+
+from django.conf import settings
+from django.core.exceptions import RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent
+from django.core.files.uploadhandler import FileUploadHandler
+from django.http import HttpRequest
+from django.http.multipartparser import MultiPartParser, MultiPartParserError
+
+from ...core.fingerprint import FORM, MULTIPART
+
+FORM_TOO_LARGE = (RequestDataTooBig, TooManyFieldsSent, TooManyFilesSent)
+"""Django answers each of these with 400."""
+
+_CHUNK = 64 * 1024
+
+# curl calls any file a form, and the view may stream it. A real one is escaped, and is no JSON.
+_BEGINNING_OF_FORM = re.compile(rb"(?![\[{])[!-~]+")
+
+
+def refuse_large_form(request: HttpRequest, length: int, read: Callable[[int], bytes]) -> None:
+    """Read as much of a body as it takes to see whether Django would refuse it, and raise Django's error if so."""
+    limit = settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    if limit is None or length <= limit or "HTTP_CONTENT_ENCODING" in request.META:
+        return
+    if request.content_type == FORM and _BEGINNING_OF_FORM.fullmatch(read(_CHUNK)):
+        raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
+    if request.content_type == MULTIPART:
+        parts: Any = _Parts(request, read)
+        # What cannot be parsed is left to the view. The client's charset could be one that takes seconds to decode.
+        with suppress(MultiPartParserError, LookupError, TypeError):
+            MultiPartParser(request.META, parts, [_DiscardingHandler()], "utf-8").parse()
+
+
+class _Parts:
+    """Ends after more parts than Django allows. Django does not count files without the name of a field."""
+
+    def __init__(self, request: HttpRequest, read: Callable[[int], bytes]) -> None:
+        self._read = read
+        self._boundary = f"--{(request.content_params or {}).get('boundary', '')}".encode(errors="replace")
+        limits = (settings.DATA_UPLOAD_MAX_NUMBER_FIELDS, settings.DATA_UPLOAD_MAX_NUMBER_FILES)
+        self._left = inf if None in limits else 2 * sum(limits)  # Twice, so that Django's own count ends first.
+
+    def read(self, size: int) -> bytes:
+        if self._left < 0:
+            raise MultiPartParserError("It has too many parts.")
+        chunk = self._read(size)
+        self._left -= chunk.count(self._boundary)
+        return chunk
+
+
+class _DiscardingHandler(FileUploadHandler):
+    def receive_data_chunk(self, raw_data: bytes, start: int) -> None:
+        pass
+
+    def file_complete(self, file_size: int) -> None:
+        pass

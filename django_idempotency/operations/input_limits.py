@@ -1,0 +1,55 @@
+"""Refuse what a caller passes to a ``@once`` function or a new operation, if it is beyond a limit."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from django.core.exceptions import BadRequest
+from django.db import connections
+
+from ..core.contexts import contextmanager
+from ..core.errors import MalformedBody
+from ..core.nesting import is_too_deep
+from ..core.values.codec import encode
+from ..core.values.documents import BeyondLimit, NotStorable
+from ..storage.packets import require_room_in_packet
+
+DEEPEST_PARAMETER = 64
+"""This leaves room for results, which often repeat a parameter some levels further down."""
+
+
+class RefusedValue(MalformedBody, NotStorable, BadRequest):
+    """An argument is beyond a limit, and its function has not begun.
+
+    A request with a key gets a problem document. Any other request gets Django's own 400.
+    """
+
+    title = "The request has a value that cannot be recorded"
+    fails_request = True
+
+    def __init__(self, message: str, excess: str = "") -> None:
+        super().__init__(message)
+        self.detail = f"A value {excess}. The work that needs it has not begun. Send a flatter or smaller value."
+
+    def __str__(self) -> str:
+        return self.reason
+
+
+@contextmanager
+def refuse_beyond_limit() -> Iterator[None]:
+    """Use this around the encoding of what a caller has passed, and never of a result: that comes after an effect."""
+    try:
+        yield
+    except BeyondLimit as error:
+        raise RefusedValue(str(error), error.excess) from None
+
+
+def require_room_for_results(parameters: Mapping[str, Any], alias: str) -> None:
+    """:raises BeyondLimit: the operation could make a call, and then be unable to record its answer."""
+    document = encode(parameters, "parameters").document
+    for name, value in document.items():
+        if isinstance(value, dict | list) and is_too_deep([json.dumps(value).encode()], DEEPEST_PARAMETER):
+            raise BeyondLimit(f"parameters.{name[:40]}", f"is nested more than {DEEPEST_PARAMETER} deep")
+    require_room_in_packet(connections[alias], document, "parameters", share=0.25)

@@ -1,0 +1,35 @@
+"""MariaDB and MySQL close the connection if a statement exceeds ``max_allowed_packet``, which looks like an outage."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from ..core.values.documents import BeyondLimit
+
+_ALWAYS_FITS = 256 * 1024
+"""In bytes. Up to here, the server is not asked: its default is 16 MiB or more."""
+
+_REST_OF_STATEMENT = 8 * 1024
+
+
+def require_room_in_packet(connection: Any, value: Any, what: str, *, share: float = 1.0) -> None:
+    """:raises BeyondLimit: as a literal in a statement, these bytes or this JSON need more than a share of a packet."""
+    if connection.vendor != "mysql":
+        return
+    size = _measure_literal(value)
+    if size <= _ALWAYS_FITS:
+        return
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT @@max_allowed_packet")
+        (packet,) = cursor.fetchone()
+    room = int(packet * share) - _REST_OF_STATEMENT
+    if size > room:
+        raise BeyondLimit(what, f"needs more than the {room} bytes that max_allowed_packet leaves for it")
+
+
+def _measure_literal(value: Any) -> int:
+    if isinstance(value, bytes):
+        return 2 * len(value)  # A driver may escape each of them.
+    text = json.dumps(value)
+    return len(text) + sum(map(text.count, "\\\"'"))  # It escapes these.
